@@ -298,7 +298,7 @@ groups:
           summary: "Most SQS requests are refused"
           description: *details
       - alert: IsthmusQueueNotConsumed
-        expr: isthmus_findings{kind=~"no_consumer|unmatched_selector|stuck", severity!="note"} > 0
+        expr: isthmus_findings{kind=~"no_consumer|unmatched_selector|stuck|hung_consumer|redelivery_loop|queue_paused", severity!="note"} > 0
         for: 10m
         labels: *by_severity
         annotations:

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use isthmus_core::{AuditStamp, Definition, DefinitionChange};
+use isthmus_core::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
 use isthmus_model::{SessionId, SettingKey, Table};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -36,6 +36,8 @@ pub struct Change {
     pub removed: Vec<Definition>,
     /// Whether everything that was removed is in the list.
     pub is_complete: bool,
+    /// See [`DefinitionChange::messages`].
+    pub messages: Option<DeletedMessages>,
     /// See [`DefinitionChange::audit`].
     pub audit: Option<AuditStamp>,
 }
@@ -144,12 +146,19 @@ impl Auditor {
 
     /// Reports a committed change, before its author gets the response.
     pub(crate) fn report(&self, change: DefinitionChange) {
-        let DefinitionChange { session, added, removed, is_complete, audit, .. } = change;
+        let DefinitionChange { session, added, removed, is_complete, messages, audit, .. } = change;
         let new = &self.changes.new;
         if new.recorder.get().is_some()
             && let Some(author) = self.audited_author(session)
         {
-            new.waiting.lock().push(Change { author, added, removed, is_complete, audit });
+            new.waiting.lock().push(Change {
+                author,
+                added,
+                removed,
+                is_complete,
+                messages,
+                audit,
+            });
             new.added.notify_one();
         }
     }

@@ -327,6 +327,23 @@ impl Client {
         self.attach(queue, how, credit, true).await
     }
 
+    /// Browses as [`Client::look`] does, including unacknowledged, leased and delayed messages.
+    ///
+    /// # Errors
+    /// What the broker refuses.
+    pub async fn search(
+        &self,
+        queue: &str,
+        max: u32,
+        filter: SharedFilter,
+    ) -> Result<Consumer, CommandError> {
+        let credit = Credit::Explicit { credit: max, drain: true, deadline: Time(0) };
+        let mut how =
+            Consume { mode: AttachMode::Browse, filter: Some(filter), ..Consume::default() };
+        how.arguments.0.push((isthmus_core::SEARCHES.to_owned(), isthmus_model::Value::Bool(true)));
+        self.attach(queue, how, credit, true).await
+    }
+
     /// Puts messages of the queue `from` into the queue `to`: all of them, or none. They must be
     /// with this broker's clients ([`AttachMode::Consume`]), unless it `copies` them. Returns how
     /// many there were.

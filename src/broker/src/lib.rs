@@ -113,8 +113,8 @@ pub use isthmus_core::{
     AuditStamp, Definition, DefinitionChange, FORMAT_4, FORMAT_5, FORMAT_6, Federated, Settings,
 };
 pub use isthmus_core::{
-    ClientName, Culprit, HandoverOptions, LargeQueue, Receivers, RetainedUsage, ShareOptions,
-    YIELDING_CONSUMER,
+    ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, PolicyImpact,
+    Receivers, RetainedUsage, Room, ShareOptions, Whereabouts, YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;

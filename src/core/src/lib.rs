@@ -43,12 +43,13 @@ pub mod topology;
 
 pub use dispatcher::{
     AuditStamp, Backlog, ClientName, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus,
-    Counters, Culprit, Definition, DefinitionChange, Dispatcher, DispatcherOptions,
-    ExchangeCounters, Federated, HandoverOptions, LargeQueue, Link, LinkCount, Links, MemoryLevel,
-    Named, Output, Promotion, ProtocolCounters, QueueChanges, QueueContents, QueueCounters,
-    QueueStats, QueueStatus, QueueTotals, ReaderStatus, Receivers, RetainedUsage, RoutingChanges,
-    SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,
-    Warning, Watch, YIELDING_CONSUMER,
+    Counters, Culprit, Definition, DefinitionChange, DeletedMessages, Dispatcher,
+    DispatcherOptions, ExchangeCounters, Federated, HandoverOptions, LargeQueue, Link, LinkCount,
+    Links, MemoryLevel, Named, Output, PAUSED, PolicyImpact, Promotion, ProtocolCounters,
+    QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus, QueueTotals, ReaderStatus,
+    Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES, SPACE_REPORT_DELAY, ShareOptions,
+    SilentSubscription, Stop, StreamStatus, TopicCounters, Warning, Watch, Whereabouts,
+    YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

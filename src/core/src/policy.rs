@@ -359,7 +359,7 @@ impl Policy {
             needs_format_5: false,
             needs_format_6: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
-            skipped_types: SkippedTypes::of(definition),
+            skipped_types: SkippedTypes::of(definition, apply_to),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.
@@ -513,6 +513,16 @@ impl Policy {
     /// Keys of the definition that are known and have no effect here.
     pub fn without_effect(&self) -> &[Arc<str>] {
         &self.without_effect
+    }
+
+    /// Whether its pattern and `apply-to` name a queue. It may still skip it.
+    pub fn names_queue(&self, def: &QueueDef) -> bool {
+        self.apply_to.includes_queue(def) && self.pattern.matches(&def.name)
+    }
+
+    /// A key that the type of this queue does not support.
+    pub fn unsupported_key(&self, def: &QueueDef) -> Option<&'static str> {
+        self.skipped_types.key_for(def)
     }
 
     fn matches_queue(&self, def: &QueueDef) -> bool {

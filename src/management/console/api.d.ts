@@ -56,6 +56,11 @@ export type DataStreamConsumerKind = 'connected' | 'delivery_stream' | 'fan_out'
 export type DeliveryLimit = 'unlimited' | number
 /** What a delivery stream is doing. */
 export type DeliveryState = 'idle' | 'buffering' | 'delivering' | 'retrying' | 'failed' | 'paused'
+/**
+ * An import creates what is `missing`, and updates what is `changed`. It leaves alone an object with
+ * a `conflict`, which cannot be changed, and an `extra` one, which only the broker has.
+ */
+export type DifferenceKind = 'missing' | 'changed' | 'conflict' | 'extra'
 export type EncryptionState = 'plain' | 'encrypting' | 'encrypted' | 're-encrypting' | 'decrypting' | 'unreachable'
 /** How the data of a record is encoded. */
 export type RecordEncoding = 'string' | 'base64'
@@ -73,6 +78,8 @@ export type FlowNodeKind =
   | 'more'
 /** Where messages are forwarded to. Only topics have `both`. */
 export type FollowDirection = 'none' | 'here' | 'old' | 'both'
+/** A dead letter is a message with `deaths`, in any of these states. */
+export type MessageState = 'ready' | 'unacknowledged' | 'delayed' | 'gone'
 export type HealthCheck = {
   reason?: string | null
   /** `ok`, or `failed` with the HTTP status 503. */
@@ -237,9 +244,25 @@ export interface AuditChange {
   action: AuditAction
   /** Such as `queue` or `topic_permission`. */
   kind: string
+  /** The number of messages that it has deleted or moved. */
+  messages?: number | null
   name: string
+  /**
+   * What was done, where the action does not tell: `purged`, `moved`, `copied`, `redriven`,
+   * `consumed`, `paused`, `resumed`, `enabled` or `disabled`.
+   */
+  operation?: string | null
+  /** The first fields that it has changed. */
+  values?: ValueChange[]
   /** Empty if the object belongs to none. */
   vhost: string
+}
+/** A field that changes. Secrets, and settings that may contain one, have no values. */
+export interface ValueChange {
+  /** Nested fields are separated by dots. */
+  field: string
+  new?: unknown
+  old?: unknown
 }
 /** The changes of one request. */
 export interface AuditEntry {
@@ -582,6 +605,8 @@ export interface Consumer {
   prefetch_count: number
   queue: QueueRef
   selector?: string | null
+  /** How long it has held those without acknowledging or rejecting any. */
+  silent_seconds?: number | null
 }
 /** The channel of a consumer; empty if the consumer has no connection. */
 export interface ConsumerChannel {
@@ -1082,6 +1107,16 @@ export interface DeprecatedFeature {
   provided_by: string
   state: string
 }
+/** An object that is not the same in the document and in the broker. */
+export interface Difference {
+  kind: DifferenceKind
+  /** The fields that identify the object. */
+  object: Record<string, unknown>
+  /** The section of the document, such as `queues`. */
+  section: string
+  /** From the broker's values to the document's. */
+  values: ValueChange[]
+}
 /** The differences in one virtual host. */
 export interface Drift {
   /** How many of them must be resolved before the old broker is switched off. */
@@ -1480,6 +1515,22 @@ export interface ForwardingTarget {
   /** `queue` or `topic`. */
   type: string
 }
+export interface FoundMessage {
+  /** For an unacknowledged message, unless a polling client has leased it. */
+  holder: MessageHolder | null
+  message: BrowsedMessage
+  queue: string
+  state: MessageState
+  /** When a delay or a lease ends, in milliseconds since 1970. */
+  visible_at: number | null
+}
+export interface MessageHolder {
+  /** Null for a service of the broker, such as a bridge. */
+  connection: string | null
+  consumer_tag: string | null
+  /** When it was delivered, in milliseconds since 1970. */
+  since: number
+}
 export interface GeneratePasswords {
   /** 1 to 10,000; the default is 1. */
   count?: number | null
@@ -1549,9 +1600,45 @@ export interface IamUser {
   tags?: Record<string, string>
   vhost: string | null
 }
-/** The response to an import or an undo that has skipped something. */
-export interface ImportReport {
+/** What an import would do, and how the broker differs from the document. */
+export interface ImportPreview {
+  differences: Difference[]
+  /** The enabled behaviour flags that it would disable. */
+  disabled_behaviours: string[]
+  effects: PolicyEffects
+  /** What the import would skip. The broker can refuse more, for example at a limit. */
   left_out: LeftOut[]
+  /** Fields that the import would ignore. */
+  unknown_fields: LeftOut[]
+}
+/** What changed policies do to the queues that exist. */
+export interface PolicyEffects {
+  /** The sum of all queues' `at_risk`. */
+  at_risk: number
+  /** The number of queues whose settings change. */
+  changed: number
+  /** The sum of all queues' `discarded`. */
+  discarded: number
+  /** The first 100 of both kinds, those that lose most first. */
+  queues: QueueEffect[]
+  /** The number of queues that a policy names, but skips. */
+  skipped: number
+}
+export interface QueueEffect {
+  /** The most further messages that a TTL, retention, last-value key or queue expiry removes. */
+  at_risk: number
+  /** The same, if the queue has a dead-letter target. */
+  dead_lettered: number
+  /** Messages above a new length limit that are deleted at once. Estimated for a limit in bytes. */
+  discarded: number
+  /** The keys of its effective policy definition that change. */
+  keys: ValueChange[]
+  name: string
+  /** The policy that no longer applies. */
+  replaced_policy: string | null
+  /** Why a policy skips it. */
+  skipped_because: string | null
+  vhost: string
 }
 /** A section, object or field of a document that was not imported. */
 export interface LeftOut {
@@ -1566,6 +1653,10 @@ export interface LeftOut {
   reason: string
   /** The section of the document, such as `queues`. */
   section: string
+}
+/** The response to an import or an undo that has skipped something. */
+export interface ImportReport {
+  left_out: LeftOut[]
 }
 export interface ImportedDelivery {
   message: ImportedMessage
@@ -1808,6 +1899,19 @@ export interface MessagePage {
   messages: BrowsedMessage[]
   /** The parameter `after` of the next page. */
   next: string | null
+}
+/** One step of a search, which takes about two seconds at most. */
+export interface MessageSearchPage {
+  /** The number of messages that this step has examined. */
+  looked_at: number
+  matches: FoundMessage[]
+  /** The parameter `after` of the next step; null at the end. */
+  next: string | null
+  /** The queues that all steps so far have completed. */
+  queues_done: number
+  /** The queues with messages that this step has skipped: streams, and those that the user may not read. */
+  queues_skipped: number
+  queues_total: number
 }
 /**
  * Message counters since the leader took over. The optional fields are absent
@@ -2288,6 +2392,8 @@ export interface PolicyMatches {
 }
 /** What a policy would apply to. */
 export interface PolicyPreview {
+  /** Only if the request has the policy's definition. */
+  effects?: PolicyEffects | null
   exchanges: PolicyMatches
   queues: PolicyMatches
 }

@@ -17,7 +17,7 @@ class Cli:
     def __init__(self, broker: Broker, home: Path) -> None:
         self.home = home
         self.url = f"http://127.0.0.1:{broker.ports['http']}"
-        self.https = f"https://localhost:{broker.ports['https']}"
+        self.https = f"https://localhost:{broker.ports.get('https')}"
         # Without a URL or a context, no other broker on this machine is reached.
         self.env = {"HOME": str(home), "ISTHMUS__LISTENERS__HTTP": "off"}
         self.env |= {"ISTHMUS_URL": self.url, "ISTHMUS_NEW_PASSWORD": "hush-hush"}

@@ -91,7 +91,13 @@ impl Dispatcher {
     pub(super) fn serve(&mut self, ledger: &Ledger, id: QueueId) {
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
         self.dead_letters().discard_awaiting_pages(ledger, id);
-        if self.queues.get(id).is_some_and(|q| q.delays.is_some()) {
+        if let Some(queue) = self.queues.get(id).filter(|q| q.delays.is_some()) {
+            if queue.ready.is_chosen_from() {
+                if self.deliverer().serve_choosing(ledger, id) != Served::Fully {
+                    self.queues.postpone_queue(id);
+                }
+                self.consumer_manager().report_credit(id);
+            }
             return self.ingress().release_due(ledger, id);
         }
         if self.queues.is_reading_keys(id) {

@@ -53,6 +53,7 @@ mod handover;
 mod ingress;
 mod leases;
 mod presence;
+mod preview;
 mod queues;
 mod receivers;
 mod routing;
@@ -65,6 +66,7 @@ mod topology;
 mod transactions;
 mod turn;
 mod views;
+mod whereabouts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -92,7 +94,8 @@ pub use self::backpressure::LargeQueue;
 pub use self::clients::ClientStatus;
 pub use self::consumers::YIELDING_CONSUMER;
 pub use self::handover::{HandoverOptions, Promotion};
-pub use self::queues::Federated;
+pub use self::preview::{PolicyImpact, Room};
+pub use self::queues::{Federated, PAUSED, SEARCHES};
 pub use self::receivers::Receivers;
 pub use self::routing::RetainedUsage;
 pub use self::sessions::Output;
@@ -104,8 +107,9 @@ pub use self::stats::{
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
 use self::topology::SETTING_BYTES;
-pub use self::topology::{AuditStamp, Definition, DefinitionChange};
+pub use self::topology::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
 pub use self::turn::{Clock, DispatcherOptions, MemoryLevel, SPACE_REPORT_DELAY, ShareOptions};
+pub use self::whereabouts::Whereabouts;
 
 /// The leader's state for one term. It executes commands, proposes facts and delivers messages.
 pub struct Dispatcher {

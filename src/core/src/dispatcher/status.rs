@@ -1,6 +1,7 @@
 //! The dispatcher's status, for the management API and metrics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_model::{
     AttachMode, ConsumerId, Credit, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
@@ -67,6 +68,10 @@ pub struct ConsumerStatus {
     pub priority: i64,
     /// Messages that it has not settled.
     pub unacked: u32,
+    /// How long it has held messages without settling any; `None` if it holds none.
+    pub silent_for: Option<Duration>,
+    /// The longest such time that has ended with a settlement.
+    pub slowest: Duration,
     /// Whether nobody else may consume from the queue.
     pub is_exclusive: bool,
     /// Whether the queue serves one consumer at a time.
@@ -180,6 +185,9 @@ impl Dispatcher {
             timeout_ms: consumer.lease_ms.filter(|_| consumer.times_out),
             priority: consumer.priority,
             unacked: consumer.unsettled,
+            silent_for: (consumer.unsettled > 0)
+                .then(|| self.turn.clock.monotonic.since(consumer.progress_at)),
+            slowest: consumer.slowest,
             is_exclusive: queue.is_exclusive,
             is_single: queue.options().single_active_consumer,
             is_active: queue.serves(key) && reader.as_ref().is_none_or(|reader| reader.is_active),

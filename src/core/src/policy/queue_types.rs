@@ -3,7 +3,7 @@
 use isthmus_model::internal::Internal;
 use isthmus_model::{QueueDef, Table};
 
-use super::is_quorum;
+use super::{ApplyTo, is_quorum};
 
 const OF_STREAMS: &[&str] = &["initial-cluster-size", "max-age", "stream-max-segment-size-bytes"];
 
@@ -25,27 +25,32 @@ const OF_QUORUM: &[&str] = &[
     "target-group-size",
 ];
 
-/// The queue types that a policy skips.
+/// For each queue type that a policy skips, a key that it does not support.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SkippedTypes {
-    classic: bool,
-    quorum: bool,
+    classic: Option<&'static str>,
+    quorum: Option<&'static str>,
 }
 
 impl SkippedTypes {
-    pub(super) fn of(definition: &Table) -> SkippedTypes {
-        let has = |keys: &[&str]| keys.iter().any(|key| definition.get(key).is_some());
-        SkippedTypes {
-            classic: has(OF_STREAMS) || has(OF_QUORUM),
-            quorum: has(OF_STREAMS) || has(OF_CLASSIC),
-        }
+    pub(super) fn of(definition: &Table, apply_to: ApplyTo) -> SkippedTypes {
+        // Classic queues support it here, and RabbitMQ would apply such a policy to nothing.
+        let is_meant = |key: &str| key == "delivery-limit" && apply_to == ApplyTo::ClassicQueues;
+        let find = |keys: &[&'static str]| {
+            let mut keys = OF_STREAMS.iter().chain(keys).copied();
+            keys.find(|key| definition.get(key).is_some() && !is_meant(key))
+        };
+        SkippedTypes { classic: find(OF_QUORUM), quorum: find(OF_CLASSIC) }
+    }
+
+    /// The key for which the type of this queue is skipped.
+    pub(super) fn key_for(self, def: &QueueDef) -> Option<&'static str> {
+        if is_quorum(def) { self.quorum } else { self.classic }.filter(|_| !def.is_stream())
     }
 
     /// Streams and the buffers of links have their own rules.
     pub(super) fn include(self, def: &QueueDef, class: Option<Internal>) -> bool {
-        let is_skipped = if is_quorum(def) { self.quorum } else { self.classic };
-        is_skipped
-            && !def.is_stream()
+        self.key_for(def).is_some()
             && !matches!(class, Some(Internal::Bridge | Internal::Federation | Internal::Mesh))
     }
 }

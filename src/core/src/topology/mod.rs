@@ -546,9 +546,14 @@ impl Topology {
     /// The queues of a virtual host in the order of their names, without those that hold what
     /// exchanges delay.
     pub fn queues(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
-        let mut queues = self.vhost(vhost)?.queues();
+        let mut queues = self.queues_with_holding(vhost)?;
         queues.retain(|queue| !queue.def.name.starts_with(HOLDING_PREFIX));
         Ok(queues)
+    }
+
+    /// The same, with those that hold delayed and scheduled messages.
+    pub fn queues_with_holding(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
+        Ok(self.vhost(vhost)?.queues())
     }
 
     /// The same in no order: sorting 100,000 names takes 0.2 s.

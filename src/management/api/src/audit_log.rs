@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::previews::ValueChange;
+
 /// The changes of one request.
 // Entries are also stored in this form.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +29,16 @@ pub struct AuditChange {
     /// Empty if the object belongs to none.
     pub vhost: String,
     pub name: String,
+    /// What was done, where the action does not tell: `purged`, `moved`, `copied`, `redriven`,
+    /// `consumed`, `paused`, `resumed`, `enabled` or `disabled`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// The number of messages that it has deleted or moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub messages: Option<u64>,
+    /// The first fields that it has changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<ValueChange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,6 +50,13 @@ pub enum AuditAction {
     Restarted,
     // An operation that is running, or whose outcome is unknown.
     Requested,
+}
+
+impl AuditChange {
+    /// Its operation, or else its action.
+    pub fn verb(&self) -> &str {
+        self.operation.as_deref().unwrap_or(self.action.name())
+    }
 }
 
 impl AuditAction {

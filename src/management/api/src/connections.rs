@@ -118,6 +118,9 @@ pub struct Consumer {
     pub exclusive: bool,
     pub prefetch_count: u32,
     pub messages_unacknowledged: u32,
+    /// How long it has held those without acknowledging or rejecting any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_seconds: Option<u64>,
     pub active: bool,
     pub activity_status: ConsumerActivity,
     pub arguments: Object,

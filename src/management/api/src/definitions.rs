@@ -39,6 +39,19 @@ const IDENTIFIED_BY: [(&str, &[&str]); 23] = [
     ("delivery_streams", &["vhost", "name"]),
 ];
 
+/// The names of all sections.
+pub fn sections() -> impl Iterator<Item = &'static str> {
+    IDENTIFIED_BY.iter().map(|(name, _)| *name)
+}
+
+/// The fields that identify an object of a section.
+pub fn identity(section: &str, entry: &Value) -> Object {
+    let fields = IDENTIFIED_BY.iter().find(|(name, _)| *name == section);
+    let fields = fields.map_or(&[][..], |(_, fields)| *fields);
+    let identified = |field: &&str| Some(((*field).to_owned(), entry.get(*field)?.clone()));
+    fields.iter().filter_map(identified).collect()
+}
+
 /// The schema of a document. Its objects stay untyped, because each is validated on its own, so that
 /// an invalid one does not stop an import.
 pub struct DefinitionsDocument;
@@ -118,12 +131,9 @@ impl LeftOut {
         reason: impl Into<Box<str>>,
         action: impl Into<Box<str>>,
     ) -> LeftOut {
-        let fields = IDENTIFIED_BY.iter().find(|(name, _)| *name == section);
-        let fields = fields.map_or(&[][..], |(_, fields)| *fields);
-        let identified = |field: &&str| Some(((*field).to_owned(), entry.get(*field)?.clone()));
         LeftOut {
             section: section.into(),
-            object: fields.iter().filter_map(identified).collect(),
+            object: identity(section, entry),
             field: None,
             code,
             reason: reason.into(),

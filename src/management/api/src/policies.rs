@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::common::Object;
+use crate::previews::PolicyEffects;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Policy {
@@ -35,13 +36,16 @@ pub struct PutPolicy {
 }
 
 /// What a policy would apply to.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PolicyPreview {
     pub queues: PolicyMatches,
     pub exchanges: PolicyMatches,
+    /// Only if the request has the policy's definition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effects: Option<PolicyEffects>,
 }
 
-#[derive(Default, Serialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyMatches {
     /// How many names match the pattern.
     pub matching: u64,
@@ -51,7 +55,7 @@ pub struct PolicyMatches {
     pub items: Vec<PolicyMatch>,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PolicyMatch {
     pub name: String,
     /// The policy that would no longer apply.

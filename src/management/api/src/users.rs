@@ -161,7 +161,7 @@ impl SetPermission {
     }
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct TopicPermission {
     pub user: String,
     pub vhost: String,
@@ -181,7 +181,7 @@ pub struct SetTopicPermission {
     pub read: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({ "write": "^plant\\.", "read": ".*" }))]
 pub struct SetTopicPatterns {
     /// A regular expression for the routing keys that the user may publish with.
@@ -263,13 +263,13 @@ pub struct AccessResult {
 /// Limits by name, such as `max-connections`.
 pub type Limits = Object;
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct UserLimits {
     pub user: String,
     pub value: Limits,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({ "value": 100 }))]
 pub struct SetLimit {
     /// Negative for no limit.

@@ -66,7 +66,7 @@ pub struct PutVhost {
     pub protected_from_deletion: Option<bool>,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct VhostLimits {
     pub vhost: String,
     pub value: Limits,

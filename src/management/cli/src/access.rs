@@ -1,13 +1,11 @@
-//! Permissions and policies.
+//! `isthmus permissions`
 
 use std::io;
 use std::path::Path;
 
-use clap::{Args, Subcommand, ValueEnum};
-use isthmus_api::policies::{Policy, PutPolicy};
+use clap::{Args, Subcommand};
 use isthmus_api::users::{Permission, SetPermission};
 
-use super::objects::{arguments, list_path};
 use super::table::table;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
@@ -83,97 +81,6 @@ struct Filters {
     /// MQTT topics that the user may subscribe to, in the same form
     #[arg(long, value_name = "FILTER")]
     subscribe: Option<Vec<String>>,
-}
-
-#[derive(Debug, Args)]
-pub struct PoliciesArgs {
-    #[command(flatten)]
-    pub(super) target: Target,
-    /// The virtual host; defaults to all for lists, and to "/" otherwise
-    #[arg(long, value_name = "NAME", global = true)]
-    vhost: Option<String>,
-    #[command(subcommand)]
-    command: Option<PoliciesCommand>,
-}
-
-/// What a policy applies to.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum AppliesTo {
-    /// Queues and exchanges
-    All,
-    /// Queues
-    Queues,
-    /// Classic queues
-    #[value(name = "classic_queues")]
-    ClassicQueues,
-    /// Quorum queues
-    #[value(name = "quorum_queues")]
-    QuorumQueues,
-    /// Streams
-    Streams,
-    /// Exchanges
-    Exchanges,
-    /// Topics, for forward-to
-    Topics,
-}
-
-impl AppliesTo {
-    fn name(self) -> Option<String> {
-        self.to_possible_value().map(|value| value.get_name().to_owned())
-    }
-}
-
-#[derive(Debug, Subcommand)]
-enum PoliciesCommand {
-    /// List policies; this is the default
-    List,
-    /// Show a policy
-    Show {
-        /// The policy name
-        name: String,
-    },
-    /// Create or replace a policy
-    #[command(alias = "set")]
-    Create {
-        /// The policy name
-        name: String,
-        /// A regular expression for the names that it applies to
-        pattern: String,
-        /// The policy definition, e.g. max-length=1000
-        #[arg(value_name = "KEY=VALUE", required = true)]
-        definition: Vec<String>,
-        /// What it applies to
-        #[arg(long, value_enum, default_value = "queues")]
-        apply_to: AppliesTo,
-        /// If several policies match, the one with the highest priority applies
-        #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
-        priority: i32,
-    },
-    /// Update a policy. Omitted keys and options are kept
-    Update {
-        /// The policy name
-        name: String,
-        /// The keys to set, e.g. max-length=1000
-        #[arg(value_name = "KEY=VALUE", required_unless_present_any = ["unset", "pattern", "apply_to", "priority"])]
-        definition: Vec<String>,
-        /// Remove a key; can be repeated
-        #[arg(long, value_name = "KEY")]
-        unset: Vec<String>,
-        /// A regular expression for the names that it applies to
-        #[arg(long, value_name = "REGEX")]
-        pattern: Option<String>,
-        /// What it applies to
-        #[arg(long, value_enum)]
-        apply_to: Option<AppliesTo>,
-        /// If several policies match, the one with the highest priority applies
-        #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
-        priority: Option<i32>,
-    },
-    /// Delete a policy
-    Delete {
-        /// The policy name
-        name: String,
-    },
 }
 
 pub(super) fn permission(vhost: &str, user: &str) -> String {
@@ -263,60 +170,6 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
     Ok(())
 }
 
-pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageError> {
-    let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
-    let path = |name: &str| format!("/api/policies/{vhost}/{}", segment(name));
-    match &args.command {
-        None | Some(PoliciesCommand::List) => {
-            let list =
-                broker.get::<Vec<Policy>>(&list_path("/api/policies", args.vhost.as_deref()))?;
-            let text = table!(list, |policy| {
-                "vhost" => policy.vhost,
-                "name" => policy.name,
-                "pattern" => policy.pattern,
-                "applies to" => policy.apply_to,
-                "priority" => policy.priority,
-                "definition" => policy.definition,
-            });
-            broker.show(&list, &text);
-        }
-        Some(PoliciesCommand::Create { name, pattern, definition, apply_to, priority }) => {
-            let body = PutPolicy {
-                pattern: pattern.clone(),
-                definition: arguments(definition)?,
-                apply_to: apply_to.name(),
-                priority: i64::from(*priority),
-            };
-            broker.put(&path(name), &body)?;
-            say(&format!("policy {name} set"));
-        }
-        Some(PoliciesCommand::Show { name }) => broker.describe(&path(name))?,
-        Some(PoliciesCommand::Update { name, definition, unset, pattern, apply_to, priority }) => {
-            let mut policy = broker.get::<Policy>(&path(name))?.body;
-            if let Some(key) = unset.iter().find(|key| !policy.definition.contains_key(*key)) {
-                return Err(ManageError::Usage(format!(
-                    "policy '{name}' has no key '{key}'; see `isthmus policies show`"
-                )));
-            }
-            policy.definition.retain(|key, _| !unset.contains(key));
-            policy.definition.extend(arguments(definition)?);
-            let body = PutPolicy {
-                pattern: pattern.clone().unwrap_or(policy.pattern),
-                definition: policy.definition,
-                apply_to: apply_to.and_then(AppliesTo::name).or(Some(policy.apply_to)),
-                priority: priority.map_or(policy.priority, i64::from),
-            };
-            broker.put(&path(name), &body)?;
-            say(&format!("policy {name} updated"));
-        }
-        Some(PoliciesCommand::Delete { name }) => {
-            broker.delete(&path(name))?;
-            say(&format!("policy {name} deleted"));
-        }
-    }
-    Ok(())
-}
-
 pub(super) fn failed(path: &Path, what: &io::Error) -> ManageError {
     ManageError::File { path: path.display().to_string(), what: what.to_string() }
 }
@@ -324,6 +177,7 @@ pub(super) fn failed(path: &Path, what: &io::Error) -> ManageError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::list_path;
 
     #[test]
     fn paths_name_any_object() {

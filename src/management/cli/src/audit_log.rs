@@ -4,12 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use isthmus_api::audit_log::{AuditChange, AuditEntry, AuditLogStatus};
+use isthmus_api::definitions::ImportReport;
 use isthmus_api::units::{ByteSize, TimeSpan};
 use isthmus_model::unix_ms;
 use serde_json::json;
 
 use super::{Broker, ManageError, Target};
 use crate::api_client::Reply;
+use crate::confirm::counted;
 use crate::streams::time_text;
 use crate::table::{printable, table};
 
@@ -29,6 +31,11 @@ enum AuditLogCommand {
     List(Selection),
     /// Show the changes of an entry
     Show {
+        /// The entry's ID
+        id: u64,
+    },
+    /// Restore the definitions that an entry has deleted within the last hour
+    Restore {
         /// The entry's ID
         id: u64,
     },
@@ -60,9 +67,15 @@ impl Selection {
     }
 }
 
-fn describe(AuditChange { action, kind, vhost, name }: &AuditChange) -> String {
+fn describe(change: &AuditChange) -> String {
+    let AuditChange { kind, vhost, name, messages, .. } = change;
     let place = if vhost.is_empty() { String::new() } else { format!(" in {vhost}") };
-    format!("{} {kind} {name}{place}", action.name())
+    let verb = change.verb();
+    match messages.map(|count| counted(count, "message")) {
+        Some(messages) if kind == "messages" => format!("{verb} {messages} of queue {name}{place}"),
+        Some(messages) => format!("{verb} {kind} {name}{place} with {messages}"),
+        None => format!("{verb} {kind} {name}{place}"),
+    }
 }
 
 pub(super) fn run(broker: &Broker, args: &AuditLogArgs) -> Result<(), ManageError> {
@@ -70,6 +83,7 @@ pub(super) fn run(broker: &Broker, args: &AuditLogArgs) -> Result<(), ManageErro
         None => list(broker, &Selection::default()),
         Some(AuditLogCommand::List(selection)) => list(broker, selection),
         Some(AuditLogCommand::Show { id }) => show(broker, *id),
+        Some(AuditLogCommand::Restore { id }) => restore(broker, *id),
         Some(AuditLogCommand::Status) => status(broker),
     }
 }
@@ -98,11 +112,26 @@ fn show(broker: &Broker, id: u64) -> Result<(), ManageError> {
     let AuditEntry { timestamp, user, address, protocol, changes, changes_count, .. } = &*entry;
     let mut lines =
         vec![format!("{} by {user} from {address} ({protocol})", time_text(*timestamp))];
-    lines.extend(changes.iter().map(describe));
+    for change in changes {
+        lines.push(describe(change));
+        lines.extend(change.values.iter().map(|value| format!("  {}", value.describe())));
+    }
     if *changes_count > changes.len() {
         lines.push(format!("and {} more", changes_count - changes.len()));
     }
     broker.show(&entry, &Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n"));
+    Ok(())
+}
+
+fn restore(broker: &Broker, id: u64) -> Result<(), ManageError> {
+    let report =
+        broker.post_for::<Option<ImportReport>>(&format!("{PATH}/{id}/undo"), &json!({}))?;
+    let left_out = Vec::from_iter(report.iter().flat_map(|report| &report.left_out));
+    if !broker.json {
+        crate::definitions::report(&[], &left_out);
+    }
+    let others = if left_out.is_empty() { "" } else { " other" };
+    broker.show(&report, &format!("the{others} definitions are restored, without messages"));
     Ok(())
 }
 

@@ -9,12 +9,14 @@ use isthmus_api::behaviours::BehaviourFlag;
 use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut};
 use isthmus_api::field;
 use isthmus_api::policies::Parameter;
+use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview};
 use isthmus_definitions::{Document, paused_kind};
 use serde::de::IgnoredAny;
 
 use super::access::failed;
 use super::objects::list_path;
-use super::table::cell;
+use super::previews::{Review, Summary};
+use super::table::{cell, printable};
 use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::Reply;
 
@@ -40,9 +42,16 @@ enum DefinitionsCommand {
     Import {
         /// The file; "-" for standard input
         file: PathBuf,
-        /// Exit with 1 if anything is left out; the rest is still imported
+        /// Refuse a file with unknown fields. If an object is left out, import the rest and exit with 1
         #[arg(long)]
         strict: bool,
+        #[command(flatten)]
+        review: Review,
+    },
+    /// Show how the broker differs from a file; exits with 1 if it does
+    Diff {
+        /// The file; "-" for standard input
+        file: PathBuf,
     },
 }
 
@@ -50,8 +59,38 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
     let vhost = args.vhost.as_deref();
     match &args.command {
         DefinitionsCommand::Export { file } => export(broker, vhost, file.as_deref())?,
-        DefinitionsCommand::Import { file, strict } => {
+        DefinitionsCommand::Diff { file } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
+            let preview = preview(broker, vhost, content)?;
+            let lines =
+                Vec::from_iter(preview.differences.iter().map(|it| printable(&describe(it))));
+            let text =
+                if lines.is_empty() { "no differences".to_owned() } else { lines.join("\n") };
+            broker.show(&preview, &text);
+            preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
+            if !lines.is_empty() {
+                return Err(ManageError::Drift);
+            }
+        }
+        DefinitionsCommand::Import { file, strict, review } => {
+            let content = read(file).map_err(|error| failed(file, &error))?;
+            let refuse = |what: &str| {
+                let what = format!("{what}, and --strict is set");
+                Err(ManageError::File { path: file.display().to_string(), what })
+            };
+            let unknown = Document::parse(&content).unwrap_or_default().unknown_fields();
+            unknown.iter().for_each(|one| complain(&ignored(one)));
+            if *strict && !unknown.is_empty() {
+                return refuse("nothing was imported, because the file has unknown fields");
+            }
+            let preview = preview(broker, vhost, content.clone());
+            let is_incomplete = preview.as_ref().is_ok_and(|it| is_incomplete(it));
+            if !review.decide(broker, preview, summarize)? {
+                return match *strict && is_incomplete {
+                    true => refuse("not all definitions would be imported"),
+                    false => Ok(()),
+                };
+            }
             let left_out = import(broker, vhost, content)?;
             if !broker.json {
                 say(&match left_out {
@@ -61,12 +100,58 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
                 });
             }
             if *strict && left_out > 0 {
-                let what = "not all definitions were imported, and --strict is set".to_owned();
-                return Err(ManageError::File { path: file.display().to_string(), what });
+                return refuse("not all definitions were imported");
             }
         }
     }
     Ok(())
+}
+
+fn preview(
+    broker: &Broker,
+    vhost: Option<&str>,
+    content: Vec<u8>,
+) -> Result<Reply<ImportPreview>, ManageError> {
+    let path = list_path("/api/definitions-preview", vhost);
+    Ok(Reply::decode(&path, broker.api.send("import", "POST", &path, Some(content))?)?)
+}
+
+fn ignored(field: &LeftOut) -> String {
+    printable(&format!("warning: {}: {}", field.described(), field.reason))
+}
+
+fn is_incomplete(preview: &ImportPreview) -> bool {
+    preview.left_out.iter().any(|one| paused_kind(one).is_none())
+        || preview.differences.iter().any(|it| it.kind == DifferenceKind::Conflict)
+}
+
+fn describe(Difference { kind, section, object, values }: &Difference) -> String {
+    let kind = match kind {
+        DifferenceKind::Missing => "only in the file",
+        DifferenceKind::Changed => "differs",
+        DifferenceKind::Conflict => "differs, and cannot be changed",
+        DifferenceKind::Extra => "only in the broker",
+    };
+    let names =
+        Vec::from_iter(object.iter().map(|(name, value)| format!("{name} '{}'", cell(value))));
+    let values = String::from_iter(values.iter().map(|value| format!("; {}", value.describe())));
+    format!("{kind}: {section} {}{values}", names.join(", "))
+}
+
+fn summarize(preview: &ImportPreview) -> Summary {
+    let mut summary = Summary::of(&preview.effects);
+    let imported = preview.differences.iter().filter(|it| it.kind != DifferenceKind::Extra);
+    let left_out = preview.left_out.iter().map(|one| match paused_kind(one) {
+        Some(_) => format!("{}: {}", one.described(), one.reason),
+        None => format!("left out: {}: {}; {}", one.described(), one.reason, one.action),
+    });
+    let disabling = preview.disabled_behaviours.iter();
+    let disabling =
+        Vec::from_iter(disabling.map(|name| format!("disable the behaviour flag {name}")));
+    let flags = disabling.iter().map(|text| format!("the import would {text}"));
+    summary.details.splice(..0, imported.map(describe).chain(left_out).chain(flags));
+    summary.harms.extend(disabling);
+    summary
 }
 
 pub(super) fn export(

@@ -19,15 +19,19 @@ mod demo;
 mod devices;
 mod encryption;
 mod federation;
+mod find;
 mod iam;
 mod json_file;
 mod keys;
+mod limits;
 mod local_credential;
 mod log_level;
 mod messages;
 mod migrate;
 mod mobile;
 mod objects;
+mod policies;
+mod previews;
 mod queries;
 mod queues;
 pub mod rabbitmqctl;
@@ -40,6 +44,7 @@ mod streams;
 mod subject;
 mod support_bundle;
 mod table;
+mod topic_permissions;
 mod topics;
 mod trace;
 mod transactions;
@@ -165,8 +170,12 @@ pub enum ManageCommand {
     Iam(iam::IamArgs),
     /// Manage permissions
     Permissions(access::PermissionsArgs),
+    /// Manage the routing keys that users may use at topic exchanges
+    TopicPermissions(topic_permissions::TopicPermissionsArgs),
+    /// Manage the limits of virtual hosts and users
+    Limits(limits::LimitsArgs),
     /// Manage policies
-    Policies(access::PoliciesArgs),
+    Policies(policies::PoliciesArgs),
     /// Manage bridges to other brokers and AWS
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
@@ -174,7 +183,7 @@ pub enum ManageCommand {
     Federation(federation::FederationArgs),
     /// Show the members of the mesh and their links
     Mesh(federation::MeshArgs),
-    /// Export and import definitions
+    /// Export, compare and import definitions
     Definitions(definitions::DefinitionsArgs),
     /// Plan and carry out a migration from ActiveMQ, Artemis, RabbitMQ, Mosquitto, ElasticMQ or AWS
     Migrate(migrate::MigrateArgs),
@@ -193,7 +202,7 @@ pub enum ManageCommand {
     Clock(clock::ClockArgs),
     /// Save the URLs and connection options of brokers
     Contexts(contexts::ContextsArgs),
-    /// List who changed which definitions
+    /// List who changed definitions and deleted messages
     AuditLog(audit_log::AuditLogArgs),
     /// Show or change the log level of running nodes
     LogLevel(log_level::LogLevelArgs),
@@ -203,6 +212,8 @@ pub enum ManageCommand {
     Publish(messages::PublishArgs),
     /// Show messages of a queue; they stay in it unless --take is given
     Get(messages::GetArgs),
+    /// Search all queues for a message, whether it is ready, delayed or unacknowledged
+    Find(find::FindArgs),
     /// Trace messages live: publishing, routing, delivery and acknowledgement
     Trace(trace::TraceArgs),
     /// Fill a local broker with live sample traffic, to explore the console
@@ -253,6 +264,9 @@ pub enum ManageError {
     /// Not all selected dead letters have moved.
     #[error("the redrive is incomplete: {0}")]
     Redrive(String),
+    /// The output lists the differences.
+    #[error("the broker differs from the file")]
+    Drift,
     /// These nodes have unencrypted data.
     #[error("not all data is encrypted on {0}")]
     NotEncrypted(String),
@@ -301,7 +315,9 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::Iam(args) => iam::run(&to(&args.target)?, args),
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),
         ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
-        ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
+        ManageCommand::TopicPermissions(args) => topic_permissions::run(&to(&args.target)?, args),
+        ManageCommand::Limits(args) => limits::run(&to(&args.target)?, args),
+        ManageCommand::Policies(args) => policies::run(&to(&args.target)?, args),
         ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
         ManageCommand::Federation(args) => federation::federation(&to(&args.target)?, args),
         ManageCommand::Mesh(args) => federation::mesh(&to(&args.target)?, args),
@@ -318,6 +334,7 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::SupportBundle(args) => support_bundle::run(&to(&args.target)?, args, host),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
+        ManageCommand::Find(args) => find::run(&to(&args.target)?, args),
         ManageCommand::Demo(args) => demo::run(args, host),
         ManageCommand::Trace(args) => trace::follow(&to(&args.target)?, args),
     }

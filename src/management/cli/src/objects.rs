@@ -117,6 +117,8 @@ pub(super) fn consumers(broker: &Broker, args: &ConsumersArgs) -> Result<(), Man
         "queue" => consumer.queue.name,
         "consumer" => consumer.consumer_tag,
         "prefetch" => consumer.prefetch_count,
+        "unacked" => consumer.messages_unacknowledged,
+        "silent for" => consumer.silent_seconds.map(uptime),
         "acknowledges" => consumer.ack_required,
         "connection" => consumer.channel_details.connection_name(),
         "selector" => consumer.selector,

@@ -4,16 +4,19 @@ mod jobs;
 mod messages;
 mod settings;
 
+use std::cmp::Reverse;
+
 use clap::{Args, Subcommand};
 use isthmus_api::queues::{DeclareQueue, Queue, QueueDetails};
 use isthmus_api::sqs::SqsSettings;
+use serde_json::json;
 
 use self::jobs::RedriveArgs;
 use self::messages::{DeleteMessageArgs, ReceiveArgs, SendArgs};
 use self::settings::Settings;
 use super::objects::{arguments, list_path};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::{ApiError, segment};
+use crate::api_client::{ApiError, Reply, segment};
 use crate::confirm::{Confirm, counted};
 use crate::table::table;
 
@@ -31,14 +34,26 @@ pub struct QueuesArgs {
     command: Option<QueuesCommand>,
 }
 
+#[derive(Clone, Debug, Default, Args)]
+struct Selection {
+    /// Omit internal queues, such as those of MQTT sessions
+    #[arg(long)]
+    no_internal: bool,
+    /// Only queues whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
+    /// Sort by this count, the highest first
+    #[arg(long, value_name = "FIELD", value_parser = ["ready", "unacked", "messages", "consumers"])]
+    sort: Option<String>,
+    /// The maximum number of queues
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
 #[derive(Debug, Subcommand)]
 enum QueuesCommand {
     /// List queues; this is the default
-    List {
-        /// Omit internal queues, such as those of MQTT sessions
-        #[arg(long)]
-        no_internal: bool,
-    },
+    List(Selection),
     /// Show a queue with its URL, ARN and settings
     Show {
         /// The queue name
@@ -82,6 +97,20 @@ enum QueuesCommand {
     DeleteMessage(DeleteMessageArgs),
     /// Return dead letters to the queues, bridges or subscriptions that they came from
     Redrive(RedriveArgs),
+    /// Move messages to another queue, up to its length limit
+    #[command(mut_arg("to", |to| to.required(true).help("The queue that gets them")))]
+    #[command(mut_arg("name", |name| name.help("The queue that has them")))]
+    Move(RedriveArgs),
+    /// Stop delivering a queue's messages; it still accepts new ones
+    Pause {
+        /// The queue name
+        name: String,
+    },
+    /// Deliver the messages of a paused queue again
+    Resume {
+        /// The queue name
+        name: String,
+    },
     /// Delete all ready messages in a queue
     Purge {
         /// The queue name
@@ -107,9 +136,18 @@ enum QueuesCommand {
 pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/queues/{vhost}/{}", segment(name));
-    match args.command.as_ref().unwrap_or(&QueuesCommand::List { no_internal: false }) {
-        QueuesCommand::List { no_internal } => {
-            list(broker, args.vhost.as_deref(), args.no_internal || *no_internal)?
+    match args.command.as_ref().unwrap_or(&QueuesCommand::List(Selection::default())) {
+        QueuesCommand::List(selection) => {
+            let no_internal = args.no_internal || selection.no_internal;
+            list(broker, args.vhost.as_deref(), Selection { no_internal, ..selection.clone() })?
+        }
+        QueuesCommand::Pause { name } => {
+            broker.put(&format!("{}/pause", path(name)), &json!({}))?;
+            say(&format!("queue {name} paused"));
+        }
+        QueuesCommand::Resume { name } => {
+            broker.put(&format!("{}/resume", path(name)), &json!({}))?;
+            say(&format!("queue {name} resumed"));
         }
         QueuesCommand::Create { name, kind, argument, deduplication_scope, settings } => {
             let mut arguments = arguments(argument)?;
@@ -141,7 +179,9 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
         QueuesCommand::Publish(args) => messages::send(broker, &path(&args.name), args)?,
         QueuesCommand::Receive(args) => messages::receive(broker, &path(&args.name), args)?,
         QueuesCommand::DeleteMessage(args) => messages::delete(broker, &path(&args.name), args)?,
-        QueuesCommand::Redrive(args) => jobs::redrive(broker, &path(&args.name), args)?,
+        QueuesCommand::Redrive(args) | QueuesCommand::Move(args) => {
+            jobs::redrive(broker, &path(&args.name), args)?
+        }
         QueuesCommand::Purge { name, confirm } => {
             confirm.ask(broker, &format!("Delete all ready messages of queue '{name}'"))?;
             broker.delete(&format!("{}/contents", path(name)))?;
@@ -181,10 +221,22 @@ fn contents(QueueDetails { queue, messages_delayed, .. }: &QueueDetails) -> Stri
     if parts.is_empty() { String::new() } else { format!(" with {}", parts.join(" and ")) }
 }
 
-fn list(broker: &Broker, vhost: Option<&str>, no_internal: bool) -> Result<(), ManageError> {
-    let filter = if no_internal { "?without=internal" } else { "" };
-    let path = list_path("/api/queues", vhost) + filter;
-    let queues = broker.get::<Vec<Queue>>(&path)?;
+fn list(broker: &Broker, vhost: Option<&str>, selection: Selection) -> Result<(), ManageError> {
+    let filter = if selection.no_internal { "?without=internal" } else { "" };
+    let mut queues = broker.get_rows::<Queue>(&(list_path("/api/queues", vhost) + filter))?;
+    let text = selection.filter.unwrap_or_default().to_lowercase();
+    queues.retain(|queue| queue.name.to_lowercase().contains(&text));
+    if let Some(field) = selection.sort.as_deref() {
+        queues.sort_by_key(|queue| {
+            Reverse(match field {
+                "ready" => queue.lengths.messages_ready,
+                "unacked" => queue.lengths.messages_unacknowledged,
+                "consumers" => queue.consumers.into(),
+                _ => queue.lengths.messages,
+            })
+        });
+    }
+    queues.truncate(selection.limit.unwrap_or(usize::MAX));
     let text = table!(queues, |queue| {
         "vhost" => queue.vhost,
         "name" => queue.name,
@@ -195,6 +247,6 @@ fn list(broker: &Broker, vhost: Option<&str>, no_internal: bool) -> Result<(), M
         "policy" => queue.policy,
         "state" => queue.state,
     });
-    broker.show(&queues, &text);
+    broker.show(&Reply { body: (), json: json!(queues) }, &text);
     Ok(())
 }

@@ -29,6 +29,7 @@ import { policies } from './pages/policies/policies.js'
 import { editor } from './pages/queries/editor.js'
 import { queries } from './pages/queries/queries.js'
 import { query } from './pages/queries/query.js'
+import { findMessages } from './pages/queues/find.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
 import { scheduled } from './pages/scheduled.js'
@@ -70,7 +71,7 @@ export const PAGES = [
   { page: 'flow', label: 'Flow map', icon: 'flow', open: flow },
 
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
-    open: (r) => r.names.length > 1 ? queue(r) : queues() },
+    open: (r) => r.names.length > 1 ? queue(r) : r.names[0] === 'find' ? findMessages() : queues() },
   { page: 'streams', label: 'Streams', icon: 'stream', open: (r) => r.names.length > 1 ? stream(r) : streams() },
   { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
     open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },

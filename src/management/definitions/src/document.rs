@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use isthmus_api::json_size;
 use isthmus_api::users::PutUser;
 use isthmus_model::Behaviour;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,7 @@ impl Document {
         if text.trim().is_empty() {
             return Err(invalid("the document is empty".to_owned()));
         }
+        json_size::check(text.as_bytes(), json_size::IMPORT_MAX).map_err(invalid)?;
         match serde_json::from_str(&text) {
             Ok(Value::Object(mut document)) => {
                 restore_objects(&mut document);

@@ -7,6 +7,7 @@
 //! | parse or build a document | [`Document::parse`], [`Document::push`] |
 //! | check it without a broker | [`preview`] |
 //! | check it against a broker | [`Definitions::plan`] |
+//! | see what it would change | [`Definitions::preview_import`], [`Definitions::policy_effects`] |
 //! | import it | [`Definitions::apply`], or [`Definitions::import`] for both steps |
 //! | export | [`Definitions::export`], [`Definitions::export_vhost`] |
 //! | undo a deletion | [`Definitions::restore`] |
@@ -37,7 +38,9 @@ mod apply;
 mod aws;
 mod check;
 mod definitions;
+mod diff;
 mod document;
+mod effects;
 mod error;
 mod export;
 mod import;
@@ -50,11 +53,13 @@ mod policy_refusal;
 mod preview;
 mod redirections;
 mod restore;
+mod unknown_fields;
 mod unsupported;
 
 pub use aws::{AwsDefinitions, AwsErrors, AwsSections};
 pub use definitions::Definitions;
 pub use document::Document;
+pub use effects::{PolicyChange, effective_definition};
 pub use error::Error;
 pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
 pub use links::{FILE_USER, Links};

@@ -6,11 +6,23 @@ use isthmus_model::{CommandError, SettingKind, Table, Value};
 
 use crate::{LeftOut, LeftOutCode, left_out};
 
+/// The settings that delete messages.
+const DISCARDING: [&str; 10] = [
+    "delivery-limit",
+    "expires",
+    "expires-when-empty",
+    "last-value-key",
+    "last-value-queue",
+    "max-age",
+    "max-length",
+    "max-length-bytes",
+    "message-ttl",
+    "pending-message-limit",
+];
+
 /// Why a policy is refused.
 pub(crate) enum PolicyRefusal {
     Parse(PolicyError),
-    /// A valid policy can still have an invalid selector, which only the broker compiles.
-    Selector(CommandError),
     Other(CommandError),
 }
 
@@ -25,22 +37,28 @@ impl PolicyRefusal {
     pub(crate) fn from_broker(kind: SettingKind, policy: &Table, error: CommandError) -> Self {
         let CommandError::Invalid(reason) = &error else { return Self::Other(error) };
         match validate(kind, policy) {
-            Ok(()) => Self::Selector(error),
             Err(cause) if cause.to_string() == *reason => Self::Parse(cause),
-            // An earlier check has failed, such as the nesting limit.
-            Err(_) => Self::Other(error),
+            // Only the broker checks selectors and nesting.
+            _ => Self::Other(error),
         }
     }
 
-    /// Removes the refused setting from the policy's definition, unless it is the only one.
+    /// Removes an unsupported setting from the policy's definition, unless it is the only one. An
+    /// invalid value refuses the whole policy, because the setting may protect messages.
     pub(crate) fn remove_setting(&self, policy: &mut Table) -> Option<String> {
-        let refused = match self {
-            Self::Parse(error) => setting_of(error)?,
-            Self::Selector(_) => "forward-to",
-            Self::Other(_) => return None,
-        };
         let definition = policy.0.iter_mut().find(|(field, _)| field == "definition");
         let Some((_, Value::Map(definition))) = definition else { return None };
+        let refused = match self {
+            Self::Parse(PolicyError::NotImplemented(key)) => key,
+            // It may be a misspelt `overflow` or `dead-letter-exchange`.
+            _ if DISCARDING.iter().any(|key| definition.get(key).is_some()) => return None,
+            Self::Parse(
+                PolicyError::UnknownKey(key)
+                | PolicyError::NotForOperators(key)
+                | PolicyError::OutOfScope { key, .. },
+            ) => key,
+            _ => return None,
+        };
         let at = definition.0.iter().position(|(setting, _)| setting == refused)?;
         (definition.0.len() > 1).then(|| definition.0.remove(at).0)
     }
@@ -56,21 +74,8 @@ impl PolicyRefusal {
             Self::Parse(error) => {
                 left_out::refused(section, entry, &CommandError::Invalid(error.to_string()))
             }
-            Self::Selector(error) | Self::Other(error) => left_out::refused(section, entry, error),
+            Self::Other(error) => left_out::refused(section, entry, error),
         }
-    }
-}
-
-fn setting_of(error: &PolicyError) -> Option<&str> {
-    match error {
-        PolicyError::Invalid { key, .. }
-        | PolicyError::OutOfScope { key, .. }
-        | PolicyError::UnknownKey(key)
-        | PolicyError::NotForOperators(key)
-        | PolicyError::NotImplemented(key)
-        | PolicyError::Repeated(key) => Some(key),
-        PolicyError::Needs { key, .. } => Some(key),
-        _ => None,
     }
 }
 
@@ -88,14 +93,15 @@ mod tests {
     fn refused_settings_are_removed_except_the_last() {
         let unknown = |key: &str| PolicyRefusal::Parse(PolicyError::UnknownKey(key.to_owned()));
         let error = || CommandError::Invalid(String::new());
-        let mut table = policy(&["ttl", "forward-to", "x"]);
+        let mut table = policy(&["ttl", "x"]);
         let mut remove = |refusal: PolicyRefusal| refusal.remove_setting(&mut table);
         assert_eq!(remove(PolicyRefusal::Other(error())), None);
         assert_eq!(remove(PolicyRefusal::Parse(PolicyError::Missing("x"))), None);
         assert_eq!(remove(unknown("x")).as_deref(), Some("x"));
         assert_eq!(remove(unknown("x")), None);
-        assert_eq!(remove(PolicyRefusal::Selector(error())).as_deref(), Some("forward-to"));
         assert_eq!(remove(unknown("ttl")), None);
         assert_eq!(table, policy(&["ttl"]));
+        let mut limited = policy(&["max-length", "overfow"]);
+        assert_eq!(unknown("overfow").remove_setting(&mut limited), None);
     }
 }

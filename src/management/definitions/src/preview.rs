@@ -8,7 +8,7 @@ use isthmus_auth::{Directory, HashCost, Hashing};
 use crate::check::{Existing, check};
 use crate::plan::{Change, Job, Plan};
 use crate::policy_refusal::{PolicyRefusal, validate};
-use crate::{AwsErrors, AwsSections, Document, Error, LeftOut, aws};
+use crate::{AwsErrors, AwsSections, Document, Error, LeftOut, PolicyChange, aws};
 
 /// The cheapest hashes: they are thrown away.
 const COST: HashCost =
@@ -36,19 +36,26 @@ pub fn preview(
         hashing: Hashing::new(COST).map_err(|error| Error::Failed(error.to_string()))?,
     };
     let Plan { settings, aws, mut left_out, .. } = check(document, None, existing);
-    settings.into_iter().flatten().for_each(|job| left_out.extend(refused_policy(job)));
+    settings.into_iter().flatten().for_each(|job| drop(accepted_policy(job, &mut left_out)));
     left_out.extend(aws::left_out(&aws, &check_aws(&aws)));
     Ok(left_out)
 }
 
-/// What the broker would refuse of a policy.
-fn refused_policy(Job { section, entry, change }: Job) -> Vec<LeftOut> {
-    let Change::Policy(key, mut table) = change else { return Vec::new() };
-    let mut left_out = Vec::new();
+/// Reports what the broker would refuse of a policy, and returns the rest.
+pub(crate) fn accepted_policy(
+    Job { section, entry, change }: Job,
+    left_out: &mut Vec<LeftOut>,
+) -> Option<PolicyChange> {
+    let Change::Policy(key, mut table) = change else { return None };
+    let mut reports = Vec::new();
     while let Err(refusal) = validate(key.kind, &table).map_err(PolicyRefusal::Parse) {
         let report = refusal.report(section, &entry);
-        let Some(setting) = refusal.remove_setting(&mut table) else { return vec![report] };
-        left_out.push(report.field(format!("definition.{setting}")));
+        let Some(setting) = refusal.remove_setting(&mut table) else {
+            left_out.push(report);
+            return None;
+        };
+        reports.push(report.field(format!("definition.{setting}")));
     }
-    left_out
+    left_out.append(&mut reports);
+    Some((key, Some(Arc::new(table))))
 }

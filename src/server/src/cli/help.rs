@@ -9,12 +9,15 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "serve status demo contexts completions"),
     (
         "Messaging",
-        "queues streams exchanges bindings policies publish get retained scheduled transactions \
+        "queues streams exchanges bindings policies publish get find retained scheduled transactions \
          queries",
     ),
     ("AWS services", "topics push sms captured data-streams delivery-streams table-schemas"),
     ("Monitoring", "health connections consumers search trace audit-log log-level support-bundle"),
-    ("Security", "vhosts users permissions access-keys iam devices certs keys encryption"),
+    (
+        "Security",
+        "vhosts users permissions topic-permissions limits access-keys iam devices certs keys encryption",
+    ),
     ("Other brokers", "bridges federation mesh migrate"),
     ("Cluster", "cluster cluster-name clock behaviours"),
     ("Configuration and data", "check definitions backup resume-outgoing storage"),
@@ -47,7 +50,7 @@ pub(super) fn add(tree: Command) -> Command {
     let groups = GROUPS.map(|(heading, names)| {
         let nouns = names.split(' ').filter_map(|name| tree.find_subcommand(name));
         let lines = nouns.map(|noun| {
-            format!("  {:<17} {}", noun.get_name(), noun.get_about().unwrap_or_default())
+            format!("  {:<18} {}", noun.get_name(), noun.get_about().unwrap_or_default())
         });
         format!("{heading}:\n{}", Vec::from_iter(lines).join("\n"))
     });

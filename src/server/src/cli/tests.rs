@@ -51,7 +51,15 @@ fn synonyms_of_the_standard_verbs_are_hidden() {
 #[test]
 fn what_can_be_created_has_all_standard_verbs() {
     // These are immutable, apart from enabling an access key, and a binding has no name.
-    let absent = ["access-keys update", "bindings show", "bindings update", "exchanges update"];
+    let mut absent =
+        vec!["access-keys update", "bindings show", "bindings update", "exchanges update"];
+    // These are a row of their list.
+    absent.extend([
+        "limits show",
+        "limits update",
+        "topic-permissions show",
+        "topic-permissions update",
+    ]);
     walk(|path, noun| {
         if noun.find_subcommand("create").is_some() {
             assert!(!noun.is_subcommand_required_set(), "{path} has no default verb");
@@ -189,9 +197,10 @@ fn commands_that_delete_messages_ask_first() {
         "contexts",
         "exchanges",
         "iam",
+        "limits",
         "permissions",
-        "policies",
         "table-schemas",
+        "topic-permissions",
     ];
     walk(|path, command| {
         if command.get_name() == "delete" || verb(command) == "purge" {

@@ -153,9 +153,9 @@ settings! {
     struct AuditLog in "audit_log" {
         /// How long entries are kept. The leader's limits apply, so use the same on every node.
         retention: TimeSpan = "90d", range("1s"..="3650d");
-        /// The maximum size; an entry with one change counts about 700 bytes. Every node keeps the
+        /// The maximum size; an entry with one change counts about 1,000 bytes. Every node keeps the
         /// entries in memory. See docs/guides/audit-log.md.
-        bytes_max: ByteSize = "4 MiB", range("64 KiB"..="64 MiB");
+        bytes_max: ByteSize = "16 MiB", range("64 KiB"..="64 MiB");
     }
 }
 

@@ -4,6 +4,7 @@ use isthmus_model::{Attach, Behaviour, CommandError, ConsumerId, Reply, SessionI
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+use crate::dispatcher::queues::is_search;
 
 /// Refuses a consumer of an ordinary queue that expects a stream: it would remove what it replays.
 fn check_not_for_stream(ledger: &Ledger, attach: &Attach) -> Result<(), CommandError> {
@@ -20,8 +21,11 @@ fn check_not_for_stream(ledger: &Ledger, attach: &Attach) -> Result<(), CommandE
 impl Dispatcher {
     /// Begins to consume from a queue.
     pub(super) fn attach(&mut self, ledger: &Ledger, id: SessionId, attach: &Attach) {
-        let queue = self.catalog.usable_queue(&self.sessions, id, &attach.queue);
-        let result = queue.and_then(|(queue, _)| {
+        let queue = match is_search(attach) {
+            true => self.catalog.searchable_queue(&self.sessions, id, &attach.queue),
+            false => self.catalog.usable_queue(&self.sessions, id, &attach.queue).map(|it| it.0),
+        };
+        let result = queue.and_then(|queue| {
             if self.queues.is_stream(queue) {
                 return self.stream_manager().attach(ledger, id, queue, attach);
             }

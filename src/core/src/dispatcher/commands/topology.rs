@@ -201,9 +201,11 @@ impl Dispatcher {
         let queue = self.queues.get(id).filter(|_| !changes.is_empty());
         let Some(queue) = queue else { return Ok(Reply::Ok) };
         self.stats.note_defined(queue);
+        let waiting = if queue.is_paused() { queue.receivers() } else { Vec::new() };
         if self.queues.change_attributes(&mut self.turn, id, changes) {
             self.consumer_manager().update_choosing(id);
         }
+        waiting.into_iter().for_each(|key| self.consumer_manager().queue_for_turn(key));
         Ok(Reply::Ok)
     }
 

@@ -12,7 +12,7 @@ use isthmus_model::{
 use super::consumer::Consumer;
 use super::{ConsumerManager, YIELDING_CONSUMER};
 use crate::dispatcher::advisories::{Change, Source};
-use crate::dispatcher::queues::Checkout;
+use crate::dispatcher::queues::{Checkout, is_search};
 use crate::policy::{CONSUMER_TIMEOUT, is_quorum, milliseconds};
 
 /// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
@@ -95,6 +95,8 @@ impl ConsumerManager<'_> {
             lease_ms: attach.lease_ms.or(timeout_ms),
             times_out: attach.lease_ms.is_none() && timeout_ms.is_some(),
             unsettled: 0,
+            progress_at: self.turn.clock.monotonic,
+            slowest: std::time::Duration::ZERO,
             delivered: 0,
             declined: None,
             has_turn: false,
@@ -116,8 +118,10 @@ impl ConsumerManager<'_> {
         } else if browses || attach.filter.is_some() || queue.owners().is_some() {
             queue.ready.begin_choosing(key, Sequence::MAX);
         }
-        if browses && attach.asks_for(Attach::BROWSES_UNSETTLED) && queue.stream().is_none() {
-            queue.ready.show_held_to(key);
+        let searches = is_search(attach);
+        let sees_held = searches || attach.asks_for(Attach::BROWSES_UNSETTLED);
+        if browses && sees_held && queue.stream().is_none() {
+            queue.ready.show_held_to(key, searches);
         }
 
         if is_link && !attach.look {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
@@ -42,6 +43,10 @@ pub(crate) struct Consumer {
     pub(crate) times_out: bool,
     /// Deliveries that it has not settled.
     pub(crate) unsettled: u32,
+    /// When it last settled one, or got the first of them, in monotonic time.
+    pub(crate) progress_at: Time,
+    /// The longest time that it has taken to settle the next one.
+    pub(crate) slowest: Duration,
     /// Deliveries since it was attached.
     pub(crate) delivered: u64,
     /// The number of its latest delivery among those of all consumers.
@@ -84,6 +89,26 @@ impl Consumer {
     #[inline]
     pub(crate) fn is_mesh_link(&self) -> bool {
         self.role == ConsumerRole::MeshLink
+    }
+
+    /// Browsers and operators' jobs, which look with a filter, also work on a paused queue.
+    pub(super) fn obeys_pause(&self) -> bool {
+        self.mode != AttachMode::Browse && !(self.look && self.filter.is_some())
+    }
+
+    #[inline]
+    pub(super) fn add_unsettled(&mut self, len: u32, now: Time) {
+        if self.unsettled == 0 {
+            self.progress_at = now;
+        }
+        self.unsettled += len;
+    }
+
+    #[inline]
+    pub(super) fn note_settled(&mut self, len: u32, now: Time) {
+        self.unsettled -= len;
+        self.slowest = self.slowest.max(now.since(self.progress_at));
+        self.progress_at = now;
     }
 
     /// The window it shares with others.

@@ -114,7 +114,7 @@ impl ConsumerManager<'_> {
         consumer.served_at = self.consumers.deliveries;
         let window = consumer.window();
         if consumer.mode == AttachMode::Consume {
-            consumer.unsettled += len;
+            consumer.add_unsettled(len, self.turn.clock.monotonic);
         }
         consumer.delivered += u64::from(len);
         if let Credit::Explicit { credit, .. } = &mut consumer.credit {
@@ -130,7 +130,7 @@ impl ConsumerManager<'_> {
     /// Counts earlier deliveries as unsettled again, against the windows of their consumer.
     pub(crate) fn count_unsettled(&mut self, key: usize, len: u32) {
         let consumer = &mut self.consumers[key];
-        consumer.unsettled += len;
+        consumer.add_unsettled(len, self.turn.clock.monotonic);
         if let Some(window) = consumer.window()
             && let Some(session) = self.sessions.get_mut(consumer.session)
         {
@@ -151,12 +151,13 @@ impl ConsumerManager<'_> {
         // Where messages are on their way back, there is something to wait for.
         let is_empty = (ready == 0 && !q.waits_for_returns() && q.stream().is_none()) || all_wait;
         let now = self.turn.clock.monotonic;
-        let (mut drains, browsing) = (false, q.ready.browsers_of_held());
+        let (mut drains, browsing, is_paused) = (false, q.ready.browsers_of_held(), q.is_paused());
         for key in q.receivers() {
             let consumer = &mut self.consumers[key];
             let stands_by =
                 !consumer.look && self.queues.get(queue).is_some_and(|queue| !queue.serves(key));
-            let is_empty = is_empty && browsing.binary_search(&key).is_err();
+            let is_empty = (is_empty && browsing.binary_search(&key).is_err())
+                || (is_paused && consumer.obeys_pause());
             let drained =
                 (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
             let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {
@@ -185,8 +186,10 @@ impl ConsumerManager<'_> {
     /// room for. Consumers of the highest priority take turns; lower ones follow if none of them can.
     pub(crate) fn next_consumer(&mut self, id: QueueId) -> Option<(usize, u32, u64)> {
         loop {
-            let key = self.queues.get_mut(id)?.turns.pop()?;
-            let (credit, room) = self.credit_of(key);
+            let queue = self.queues.get_mut(id)?;
+            let key = queue.turns.pop()?;
+            let is_paused = queue.is_paused() && self.consumers[key].obeys_pause();
+            let (credit, room) = if is_paused { (0, 0) } else { self.credit_of(key) };
             let consumer = &mut self.consumers[key];
             if credit > 0 && room > 0 {
                 self.queues.get_mut(id)?.turns.push(consumer.priority, key);
@@ -232,7 +235,7 @@ impl ConsumerManager<'_> {
         if let Some(consumer) = self.consumers.get_mut(holder.consumer)
             && consumer.number == holder.consumer_number
         {
-            consumer.unsettled -= c.len;
+            consumer.note_settled(c.len, self.turn.clock.monotonic);
             self.wake_consumer(holder.consumer);
         }
         self.queues.mark_dirty(queue);
@@ -244,7 +247,7 @@ impl ConsumerManager<'_> {
     /// Gives `len` of credit back to a consumer and its shared window, and serves it again.
     pub(crate) fn refund_to(&mut self, key: usize, len: u32) {
         let consumer = &mut self.consumers[key];
-        consumer.unsettled -= len;
+        consumer.note_settled(len, self.turn.clock.monotonic);
         if let (session, Some(window)) = (consumer.session, consumer.window()) {
             self.refund_window(session, window, len);
         }

@@ -218,7 +218,7 @@ impl Deliverer<'_> {
                 };
                 let (first, len) = (run.first, run.len);
                 self.consumer_manager()
-                    .check_out(id, Checkout { first, len, epoch, deadline, holder });
+                    .check_out(id, Checkout { first, len, epoch, deadline, since: now, holder });
             }
             AttachMode::ConsumeSettled => {
                 let removal = Exit::AutoAcknowledged.of(id, run.first, run.len.into());

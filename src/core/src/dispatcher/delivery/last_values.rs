@@ -1,15 +1,16 @@
 //! Last-value queues: of the ready messages with the same key, only the newest is kept.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use isthmus_model::{DiscardReason, QueueId, Sequence, Value};
+use isthmus_model::{Batch, DiscardReason, Encodings, QueueId, Record, Sequence, Value};
 
 use super::Deliverer;
-use crate::Ledger;
 use crate::dedup::DedupKey;
 use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::headers_of;
 use crate::topology::write_value;
+use crate::{Ledger, MessageRun};
 
 /// Messages whose keys are read between two checks of the turn's budget.
 const SLICE: u64 = 256;
@@ -40,7 +41,33 @@ fn property_of(header: &str) -> Option<&'static str> {
     }
 }
 
+fn read_key(
+    encodings: Encodings,
+    batch: &Batch,
+    record: &Record,
+    header: &str,
+) -> Option<DedupKey> {
+    headers_of(encodings, batch, record).get(header).and_then(key_of).or_else(|| {
+        let text =
+            encodings.get(batch.encoding)?.property(batch.head(record), property_of(header)?)?;
+        Some(DedupKey::of_bytes(text.as_bytes()))
+    })
+}
+
 impl Deliverer<'_> {
+    /// Whether one of these messages would replace a ready message of the queue, or another of them.
+    pub(super) fn would_replace(&mut self, id: QueueId, runs: &[MessageRun]) -> bool {
+        let values = self.queues.get_mut(id).and_then(|queue| queue.ready.last_values_mut());
+        let Some(values) = values else { return false };
+        let (encodings, mut seen) = (self.turn.options.encodings, HashSet::new());
+        runs.iter().any(|run| {
+            let records = &run.batch.records[run.record as usize..][..run.len as usize];
+            let mut keys =
+                records.iter().filter_map(|it| read_key(encodings, &run.batch, it, &values.header));
+            keys.any(|key| values.has(key) || !seen.insert(key))
+        })
+    }
+
     /// Removes the messages that newer ones replace. Returns whether all keys are known, so that
     /// messages may be delivered. If not, the queue is served again.
     pub(crate) fn replace_old_values(&mut self, ledger: &Ledger, id: QueueId) -> bool {
@@ -64,12 +91,7 @@ impl Deliverer<'_> {
             self.turn.budget.add_steps(u64::from(run.len) / in_a_step + u64::from(!next.is_new));
             let records = &run.batch.records[run.record as usize..][..run.len as usize];
             for (sequence, record) in (run.first..).zip(records) {
-                let headers = headers_of(self.turn.options.encodings, &run.batch, record);
-                let key = headers.get(&header).and_then(key_of).or_else(|| {
-                    let encoding = self.turn.options.encodings.get(run.batch.encoding)?;
-                    let text = encoding.property(run.batch.head(record), property_of(&header)?)?;
-                    Some(DedupKey::of_bytes(text.as_bytes()))
-                });
+                let key = read_key(self.turn.options.encodings, &run.batch, record, &header);
                 let values =
                     self.queues.get_mut(id).and_then(|queue| queue.ready.last_values_mut());
                 if let Some(old) = values.and_then(|values| values.read(sequence, key, next.is_new))

@@ -61,6 +61,7 @@ impl Deliverer<'_> {
             return self.continue_purge_all(ledger, session, purge);
         }
         let (id, mark) = (purge.queue, self.turn.proposals.mark());
+        let facts = self.turn.proposals.facts_len();
         let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
         while let Some(queue) = self.queues.get(id) {
             let range = queue.ready.peek_below(purge.end);
@@ -90,8 +91,7 @@ impl Deliverer<'_> {
         }
         self.sessions.follow_facts_since(self.turn, mark, session);
         self.stats.update_queue(self.turn, self.queues, id);
-        let PurgeProgress { token, count, .. } = *purge;
-        self.sessions.answer_committed(self.turn, session, token, Ok(Reply::Messages(count)));
+        self.finish_purge(session, &purge, facts);
     }
 
     /// As [`Deliverer::continue_purge`], including in-flight messages. Uncommitted ones are dropped
@@ -103,6 +103,7 @@ impl Deliverer<'_> {
         mut purge: Box<PurgeProgress>,
     ) {
         let (id, mark) = (purge.queue, self.turn.proposals.mark());
+        let facts = self.turn.proposals.facts_len();
         let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
         let (count, is_all) = self.drop_some_below(ledger, id, purge.end, PURGED, all_at_once);
         purge.count += count;
@@ -121,7 +122,16 @@ impl Deliverer<'_> {
         }
         self.queues.forget_all_answers(self.turn, ledger, id);
         self.queues.mark_dirty(id);
-        let PurgeProgress { token, count, .. } = *purge;
+        self.finish_purge(session, &purge, facts);
+    }
+
+    /// `facts` is how many the next entry had before the last step.
+    fn finish_purge(&mut self, session: SessionId, purge: &PurgeProgress, facts: usize) {
+        let PurgeProgress { token, queue, count, .. } = *purge;
+        if let Some(queue) = self.queues.get(queue) {
+            let is_logged = self.turn.proposals.facts_len() > facts;
+            self.catalog.report_purge(self.turn, session, (queue, count), is_logged);
+        }
         self.sessions.answer_committed(self.turn, session, token, Ok(Reply::Messages(count)));
     }
 }

@@ -172,14 +172,22 @@ impl Deliverer<'_> {
         }
     }
 
-    /// Refuses messages for which a queue has no room that refuses when it is full.
-    fn check_room(&self, id: QueueId, runs: &[MessageRun]) -> Result<(), CommandError> {
+    /// Refuses messages that would displace others, whatever the queue does when it is full.
+    fn check_room(&mut self, id: QueueId, runs: &[MessageRun]) -> Result<(), CommandError> {
+        let replaces = self.would_replace(id, runs);
         let Some(queue) = self.queues.get(id) else { return Ok(()) };
-        let messages = runs.iter().map(|run| u64::from(run.len)).sum();
-        if queue.has_room_for_all(messages, runs.iter().map(MessageRun::body_bytes).sum()) {
+        let (room, messages) =
+            (queue.room(), runs.iter().map(|run| u64::from(run.len)).sum::<u64>());
+        let why = if messages > room.messages
+            || runs.iter().map(MessageRun::body_bytes).sum::<u64>() > room.bytes
+        {
+            "is full"
+        } else if replaces {
+            "has a message with the same last-value key, which would be replaced"
+        } else {
             return Ok(());
-        }
-        let text = format!("queue '{}' in vhost '{}' is full", queue.def.name, queue.vhost);
+        };
+        let text = format!("queue '{}' in vhost '{}' {why}", queue.def.name, queue.vhost);
         Err(CommandError::Precondition(text))
     }
 }

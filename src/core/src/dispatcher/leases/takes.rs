@@ -317,7 +317,9 @@ impl LeaseManager<'_> {
         id: QueueId,
         waiting: &Waiting,
     ) -> Result<Search, CommandError> {
-        let Some(queue) = self.queues.get(id) else { return Ok(Search::Nothing) };
+        let Some(queue) = self.queues.get(id).filter(|queue| !queue.is_paused()) else {
+            return Ok(Search::Nothing);
+        };
         let taken = queue.leased().map_or(0, |leased| leased.hidden.taken());
         let is_full = taken >= TAKEN_MAX;
         if queue.ready.groups().is_some() {

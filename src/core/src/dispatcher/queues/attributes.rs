@@ -9,10 +9,10 @@ use super::delivery_delay::{DelayChange, delay_ms_of};
 use super::queue::Queue;
 use super::ttl::{EARLIER_TTLS, LoggedTtls, POLICY_TTL};
 use crate::dispatcher::delivery::Retention;
-use crate::dispatcher::turn::{Effect, Turn, check_leases, check_nesting};
+use crate::dispatcher::turn::{Effect, Turn, check_format, check_leases, check_nesting};
 use crate::groups::Groups;
 use crate::policy::TransientMessages;
-use crate::{Fact, Ledger};
+use crate::{FORMAT_6, Fact, Ledger};
 
 /// About how many bytes the attributes of a queue have in the log beside their values.
 const ATTRIBUTES_BYTES: u64 = 256;
@@ -26,6 +26,9 @@ const MESSAGE_SIZE_DEFAULT: u32 = 1 << 20;
 /// Set by the broker on a queue that nobody needs any more, while its many bindings are removed: the next
 /// leader goes on with that.
 const DYING: &str = "amq.dying";
+
+/// Set while an operator has paused a queue's deliveries: since when, in Unix milliseconds.
+pub const PAUSED: &str = "amq.paused";
 
 /// Whether the log says that a queue is dying.
 pub(crate) fn is_dying(set: &Table) -> bool {
@@ -57,6 +60,7 @@ fn check(set: &Table) -> Result<(), CommandError> {
             attributes::DELIVERY_LIMIT if value.as_i64().is_none_or(|limit| limit < 0) => {
                 return wrong(name, "an integer of 0 or more");
             }
+            PAUSED if value.as_i64().is_none() => return wrong(name, "a time in milliseconds"),
             DYING | EARLIER_TTLS | POLICY_TTL => return wrong(name, "left to the broker"),
             _ => {}
         }
@@ -82,6 +86,11 @@ impl Queue {
         self.rare()?.body_bytes_max
     }
 
+    #[inline]
+    pub(crate) fn is_paused(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.is_paused)
+    }
+
     /// Lets attributes hold, but for [`Groups::Sticky`], which concerns its consumers.
     pub(super) fn set_attributes(&mut self, set: &Arc<Table>) {
         if set.is_empty() && self.attributes().is_none() {
@@ -93,6 +102,7 @@ impl Queue {
         }
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
+        rare.is_paused = set.get(PAUSED).is_some();
         rare.ttls = LoggedTtls::of(set);
         rare.delay_ms = delay_ms_of(set);
         let size = set.get(MESSAGE_SIZE).and_then(Value::as_str).and_then(|text| text.parse().ok());
@@ -161,6 +171,10 @@ impl Queues {
 pub(crate) fn check_attributes(ledger: &Ledger, set: &Table) -> Result<(), CommandError> {
     if !set.is_empty() {
         check_leases(ledger)?;
+    }
+    // An older leader would resume it.
+    if set.get(PAUSED).is_some() {
+        check_format(ledger, FORMAT_6, "pausing a queue")?;
     }
     check(set)
 }

@@ -1,4 +1,4 @@
-//! JMS browsers, which also see the messages that consumers hold.
+//! JMS browsers, which also see the messages that consumers hold, and searches, which see all.
 //!
 //! Such a browser has a cursor over the ready messages like any other. Messages move between ready
 //! and checked out while it browses, so it remembers which it has seen, and is told of each one that
@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use isthmus_model::Sequence;
+use isthmus_model::{Attach, AttachMode, Sequence};
 
 use super::priorities::by_priority;
 use super::queue::Queue;
@@ -19,11 +19,22 @@ use crate::Ledger;
 /// browser without credit.
 const UNSEARCHED_MAX: usize = 1024;
 
+/// The argument of a look that also shows unacknowledged, leased and delayed messages.
+pub const SEARCHES: &str = "x-isthmus-searches";
+
+/// Protocols give their clients no look with both a filter and arguments.
+pub(crate) fn is_search(attach: &Attach) -> bool {
+    let browses = attach.look && attach.mode == AttachMode::Browse;
+    browses && attach.filter.is_some() && attach.asks_for(SEARCHES)
+}
+
 /// What one browser has seen, and the held messages that it has yet to see.
 #[derive(Debug, Default)]
 pub(super) struct Browser {
     /// It sees nothing from this sequence on.
     end: Sequence,
+    /// See [`SEARCHES`].
+    searches: bool,
     seen: Ranges,
     /// Where messages may be held that are not in `held`.
     unsearched: Ranges,
@@ -42,8 +53,8 @@ pub(crate) enum Next {
 }
 
 impl Browser {
-    pub(super) fn new(end: Sequence) -> Browser {
-        let mut browser = Browser { end, ..Browser::default() };
+    pub(super) fn new(end: Sequence, searches: bool) -> Browser {
+        let mut browser = Browser { end, searches, ..Browser::default() };
         browser.taken(0, end);
         browser
     }
@@ -113,7 +124,7 @@ impl Queue {
         let mut browser = std::mem::take(browser);
         let looks = self.find_held(ledger, &mut browser, looks_max);
         let next = match browser.unsearched.is_empty() {
-            true => self.next_to_browse(&mut browser, key),
+            true => self.next_to_browse(ledger, &mut browser, key),
             false => Next::Again,
         };
         if let Some(place) = self.ready.browser(key) {
@@ -122,8 +133,22 @@ impl Queue {
         (next, looks)
     }
 
-    fn held_from(&self, at: Sequence) -> Option<(Sequence, u64)> {
-        self.checkouts.as_ref()?.next_from(at)
+    fn held_from(
+        &self,
+        ledger: &Ledger,
+        browser: &Browser,
+        at: Sequence,
+    ) -> Option<(Sequence, u64)> {
+        let delivered = self.checkouts.as_ref().and_then(|all| all.next_from(at));
+        if !browser.searches {
+            return delivered;
+        }
+        if self.delays.is_some() {
+            let first = self.first_from(ledger, at)?;
+            return Some((first, self.find(ledger, first, self.next - first)?.len()));
+        }
+        let hidden = self.leased().and_then(|leased| leased.hidden.next_from(at));
+        delivered.into_iter().chain(hidden.map(|run| (run.first, run.len))).min()
     }
 
     /// Finds the held messages that a browser has not seen; returns how many looks that took.
@@ -136,7 +161,9 @@ impl Queue {
         {
             looks += 1;
             let end = from + len;
-            let Some((first, len)) = self.held_from(from).filter(|(first, _)| *first < end) else {
+            let Some((first, len)) =
+                self.held_from(ledger, browser, from).filter(|(first, _)| *first < end)
+            else {
                 browser.unsearched.cut(from, len);
                 continue;
             };
@@ -160,7 +187,7 @@ impl Queue {
     }
 
     /// The earlier of the next ready and the next held messages.
-    fn next_to_browse(&mut self, browser: &mut Browser, key: usize) -> Next {
+    fn next_to_browse(&mut self, ledger: &Ledger, browser: &mut Browser, key: usize) -> Next {
         let candidates = self.ready.peek_unseen(key).into_iter().chain(browser.first_held());
         let Some(range) = candidates.min_by_key(|range| (Reverse(range.priority), range.first))
         else {
@@ -173,7 +200,7 @@ impl Queue {
             }
             return if is_seen { Next::Again } else { Next::Look(range) };
         }
-        let (range, is_held) = start_of(range, self.held_from(range.first));
+        let (range, is_held) = start_of(range, self.held_from(ledger, browser, range.first));
         if is_seen || !is_held {
             browser.forget_held(range);
             return Next::Again;

@@ -15,6 +15,8 @@ pub(crate) struct Checkout {
     pub(crate) epoch: LeaseEpoch,
     /// When the lease ends and the messages go back; [`Time::NEVER`] for not by itself.
     pub(crate) deadline: Time,
+    /// When they were delivered, in monotonic time.
+    pub(crate) since: Time,
     pub(crate) holder: Holder,
 }
 
@@ -119,6 +121,10 @@ impl Checkouts {
         let (_, run) = before.or_else(|| self.runs.range(at..).next())?;
         let first = run.first.max(at);
         Some((first, run.end() - first))
+    }
+
+    pub(crate) fn get(&self, sequence: Sequence) -> Option<&Checkout> {
+        self.runs.range(..=sequence).next_back().map(|it| it.1).filter(|run| run.end() > sequence)
     }
 
     /// Takes out what of `first..first + len` is checked out under `epoch`, in order.
@@ -251,7 +257,8 @@ mod tests {
             window: None,
             is_link: false,
         };
-        Checkout { first, len, epoch: LeaseEpoch(epoch), deadline: Time::NEVER, holder }
+        let (epoch, deadline) = (LeaseEpoch(epoch), Time::NEVER);
+        Checkout { first, len, epoch, deadline, since: Time(0), holder }
     }
 
     #[test]

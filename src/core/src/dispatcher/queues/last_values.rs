@@ -45,6 +45,10 @@ impl LastValues {
         }
     }
 
+    pub(crate) fn has(&self, key: DedupKey) -> bool {
+        self.by_key.contains_key(&key)
+    }
+
     /// Messages have become ready.
     pub(super) fn came(&mut self, first: Sequence, len: u64, is_new: bool) {
         self.unread.add(first, len);

@@ -53,8 +53,10 @@ use crate::dedup::DedupScope;
 use crate::groups::Groups;
 
 pub(crate) use self::annotations::bytes_within_limits;
+pub use self::attributes::PAUSED;
 pub(crate) use self::attributes::check_attributes;
-pub(crate) use self::browsing::Next;
+pub use self::browsing::SEARCHES;
+pub(crate) use self::browsing::{Next, is_search};
 pub(crate) use self::checkouts::{Checkout, Holder};
 pub(crate) use self::delivery_delay::{DelayChange, delay_lease};
 pub(crate) use self::effects::QueueEffect;

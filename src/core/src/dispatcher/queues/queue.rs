@@ -180,6 +180,8 @@ pub(crate) struct RareState {
     pub(crate) qos0_from: Sequence,
     /// What was set on it, if anything was.
     pub(crate) attributes: Option<Arc<Table>>,
+    /// See [`PAUSED`](super::PAUSED).
+    pub(super) is_paused: bool,
     /// If messages are taken from it by leases, or hidden in it.
     pub(crate) leased: Option<Box<Leased>>,
     /// If groups stay with their consumers.

@@ -350,9 +350,9 @@ impl Ready {
     }
 
     /// A browser that has begun to choose also sees unsettled messages.
-    pub(crate) fn show_held_to(&mut self, consumer: usize) {
+    pub(crate) fn show_held_to(&mut self, consumer: usize, searches: bool) {
         let Some(more) = &mut self.more else { return };
-        let browser = more.cursors.get(&consumer).map(|cursor| Browser::new(cursor.end));
+        let browser = more.cursors.get(&consumer).map(|cursor| Browser::new(cursor.end, searches));
         more.browsers.extend(browser.map(|browser| (consumer, browser)));
     }
 

@@ -22,6 +22,8 @@ pub struct Backlog {
     pub pollers: u32,
     /// Their requests that ended without a message, since the term began.
     pub empty_takes: u64,
+    /// Whether an operator has paused its deliveries.
+    pub is_paused: bool,
 }
 
 impl Backlog {
@@ -74,6 +76,7 @@ impl Dispatcher {
                 oldest_age: oldest.map(|since| clock.log.since(since)).unwrap_or_default(),
                 pollers: pollers.map_or(0, |pollers| pollers.count(&is_polling) as u32),
                 empty_takes: pollers.map_or(0, |pollers| pollers.empty_takes),
+                is_paused: queue.is_paused(),
             }
         };
         ids.iter().filter_map(|id| Some((*id, backlog(self.queues.get(*id)?)))).collect()

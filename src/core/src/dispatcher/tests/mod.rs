@@ -33,6 +33,7 @@ mod limits;
 mod model;
 mod order;
 mod pages;
+mod pausing;
 mod policies;
 mod priority;
 mod publish;

@@ -11,6 +11,7 @@ use isthmus_model::{
 use super::Catalog;
 use crate::Ledger;
 use crate::dispatcher::sessions::{Session, Sessions};
+use crate::topology::HOLDING_PREFIX;
 
 /// The queue that a command takes messages from or changes, and the command's token.
 fn target_of(command: &Command) -> Option<(Token, &Arc<str>)> {
@@ -79,5 +80,18 @@ impl Catalog {
             return Err(CommandError::NotFound(text));
         }
         Ok((entry.id, Arc::clone(&entry.def.name)))
+    }
+
+    /// The same, or a holding queue, which nothing but a search may open.
+    pub(crate) fn searchable_queue(
+        &self,
+        sessions: &Sessions,
+        id: SessionId,
+        name: &str,
+    ) -> Result<QueueId, CommandError> {
+        if name.starts_with(HOLDING_PREFIX) {
+            return Ok(self.topology.queue(&sessions.vhost_of(id)?, name)?.id);
+        }
+        Ok(self.usable_queue(sessions, id, name)?.0)
     }
 }

@@ -12,7 +12,7 @@ use isthmus_model::{
 };
 
 use super::Catalog;
-use crate::dispatcher::queues::Queues;
+use crate::dispatcher::queues::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
 use crate::topology::Removed;
 use crate::{Fact, Ledger};
@@ -78,8 +78,33 @@ pub struct DefinitionChange {
     /// What is partly deleted now. The last step reports all that was removed, unless the next
     /// leader takes it.
     pub deleting: Option<Definition>,
+    /// The messages that were purged, or deleted with their queue.
+    pub messages: Option<DeletedMessages>,
     /// The audit log entry that is committed together with the change.
     pub audit: Option<AuditStamp>,
+}
+
+/// Messages that a client has deleted all at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedMessages {
+    /// The virtual host of their queue.
+    pub vhost: Arc<str>,
+    /// Their queue.
+    pub queue: Arc<str>,
+    /// How many there were.
+    pub count: u64,
+}
+
+impl DeletedMessages {
+    /// `None` unless the queue is a durable one that users have declared.
+    fn of(queue: &Queue, count: u64) -> Option<DeletedMessages> {
+        let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+        (count > 0 && queue.is_durable() && !is_own(&queue.def)).then_some(DeletedMessages {
+            vhost,
+            queue: name,
+            count,
+        })
+    }
 }
 
 /// Identifies an entry of the audit log.
@@ -99,6 +124,7 @@ impl DefinitionChange {
             removed: Vec::new(),
             is_complete: true,
             deleting: None,
+            messages: None,
             audit: None,
         }
     }
@@ -203,6 +229,30 @@ impl Catalog {
     ) {
         if let Some(change) = &mut self.changing {
             change.add_removed(vhost, removed, attributes);
+        }
+    }
+
+    /// Records the messages of a queue that a client's command deletes.
+    pub(super) fn note_messages(&mut self, queue: &Queue, count: u64) {
+        if let Some(change) = &mut self.changing {
+            change.messages = DeletedMessages::of(queue, count);
+        }
+    }
+
+    /// Reports a purge: with the next entry, if its last step `is_logged`.
+    pub(crate) fn report_purge(
+        &mut self,
+        turn: &mut Turn,
+        session: SessionId,
+        (queue, count): (&Queue, u64),
+        is_logged: bool,
+    ) {
+        let messages = DeletedMessages::of(queue, count);
+        let change = DefinitionChange { messages, ..DefinitionChange::new(session) };
+        match is_logged {
+            _ if change.messages.is_none() => {}
+            true => turn.report_with_next(Box::new(change)),
+            false => self.changes.push(change),
         }
     }
 

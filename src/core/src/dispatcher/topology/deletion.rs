@@ -196,6 +196,7 @@ impl Declarations<'_> {
         if is_alive && if_empty && messages > 0 {
             return refused("is not empty");
         }
+        self.catalog.note_messages(queue, messages + queue.unacked());
         self.topology_editor().remove_queue(id);
         Ok(Reply::Messages(messages))
     }

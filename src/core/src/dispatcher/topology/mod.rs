@@ -42,7 +42,7 @@ use crate::topology::{Topology, TopologyError};
 pub(crate) use self::atomic_deletion::may_be_sliced;
 pub(crate) use self::declarations::Declarer;
 pub(crate) use self::definitions::is_of_definitions;
-pub use self::definitions::{AuditStamp, Definition, DefinitionChange};
+pub use self::definitions::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
 pub(crate) use self::search::QueueSearch;
 pub(crate) use self::settings::SETTING_BYTES;
 

@@ -50,7 +50,8 @@ impl Turn {
 
     /// Reports `change` once the next entry is committed.
     pub(crate) fn report_with_next(&mut self, change: Box<DefinitionChange>) {
-        if !change.added.is_empty() || !change.removed.is_empty() || change.deleting.is_some() {
+        let DefinitionChange { added, removed, deleting, messages, .. } = &*change;
+        if !added.is_empty() || !removed.is_empty() || deleting.is_some() || messages.is_some() {
             self.proposals.after_next(Effect::Report { change });
         }
     }

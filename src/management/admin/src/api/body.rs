@@ -7,6 +7,7 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use isthmus_api::common::Unchecked;
+use isthmus_api::json_size;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -21,12 +22,29 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = Infallible;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Infallible> {
+        let is_import = request.uri().path().ends_with(isthmus_api::mqtt_import::PATH_END);
+        let max = if is_import { json_size::IMPORT_MAX } else { json_size::REQUEST_MAX };
         let bytes = Bytes::from_request(request, state).await;
-        Ok(Body(bytes.map_err(ApiError::from).and_then(|bytes| read(&bytes))))
+        Ok(Body(bytes.map_err(ApiError::from).and_then(|bytes| read_up_to(&bytes, max))))
+    }
+}
+
+/// A body that may be large. The handler reads it after it has checked the caller's permissions.
+pub(crate) type Unread<T> = WithSchema<Request, T>;
+
+impl<T> Unread<T> {
+    pub(crate) async fn read<B: DeserializeOwned>(self) -> Body<B> {
+        let Ok(body) = Body::from_request(self.0, &()).await;
+        body
     }
 }
 
 pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    read_up_to(body, json_size::REQUEST_MAX)
+}
+
+fn read_up_to<T: DeserializeOwned>(body: &[u8], parsed_max: usize) -> Result<T, ApiError> {
+    json_size::check(body, parsed_max).map_err(ApiError::Invalid)?;
     let Json(read) = Json::from_bytes(if body.is_empty() { b"{}" } else { body })?;
     Ok(read)
 }

@@ -115,6 +115,8 @@ pub struct Shared {
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     pub(crate) changing: Arc<Mutex<()>>,
+    /// Held while a request has a parsed document of definitions.
+    pub(crate) importing: Arc<Mutex<()>>,
     /// Held while a definitions file is imported.
     pub(crate) importing_file: Mutex<()>,
     /// A mounted volume that the container's data is not on.
@@ -173,6 +175,7 @@ impl Api {
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),
             changing: Arc::default(),
+            importing: Arc::default(),
             importing_file: Mutex::default(),
             unused_volume: OnceLock::new(),
             test_mode_user: OnceLock::new(),

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_broker::{Effective, Policies, Settings, Topology};
-use isthmus_model::{Calendar, SettingKey, SettingKind, Value as ModelValue, json as convert};
+use isthmus_definitions::effective_definition;
+use isthmus_model::Calendar;
 
 use super::{Api, ApiError};
 use crate::erased;
@@ -51,34 +52,7 @@ pub(super) fn or_unavailable<T: 'static>(
 }
 
 impl View {
-    /// What the policies of an object say together. Of two numbers the smaller holds.
     pub(crate) fn definition(&self, vhost: &str, policies: &Effective) -> Object {
-        let (policy, operator) = policies.names();
-        let named = [(SettingKind::Policy, policy), (SettingKind::OperatorPolicy, operator)];
-        let mut joined = Object::new();
-        for (kind, name) in named {
-            let Some(name) = name else { continue };
-            let table = self.settings.get(&SettingKey::of_vhost(kind, vhost, &name));
-            let Some(ModelValue::Map(definition)) = table.and_then(|t| t.get("definition")) else {
-                continue;
-            };
-            let keeps_messages =
-                kind == SettingKind::OperatorPolicy && policies.operator_keeps_messages;
-            for (key, value) in &definition.0 {
-                if keeps_messages
-                    && matches!(&**key, "message-ttl" | "expires" | "delivery-limit" | "overflow")
-                {
-                    continue;
-                }
-                let value = convert::json(value);
-                let is_weaker = joined.get(key).is_some_and(|other| {
-                    matches!((other.as_f64(), value.as_f64()), (Some(a), Some(b)) if a <= b)
-                });
-                if !is_weaker {
-                    joined.insert(key.clone(), value);
-                }
-            }
-        }
-        joined
+        effective_definition(&self.settings, vhost, policies)
     }
 }

@@ -1,4 +1,4 @@
-// The audit log: who changed which definitions. Deleted ones can be restored.
+// The audit log: who changed definitions and deleted messages. Deleted definitions can be restored.
 
 import { get } from '../api.js'
 import { el, setText } from '../dom.js'
@@ -10,6 +10,7 @@ import { ask, inform } from '../ui/dialog.js'
 import { serverList } from '../ui/list.js'
 import { rowsOf } from '../ui/table.js'
 import { may } from '../user.js'
+import { describeChange } from './policies/effects.js'
 
 const TITLE = 'Audit log'
 
@@ -47,11 +48,19 @@ function nameOf(change) {
 }
 
 /** @param {Api.AuditChange} change */
-const placeOf = (change) => change.vhost && change.name && change.kind !== 'vhost'
-  ? `${kindOf(change)} in ${change.vhost}` : kindOf(change)
+function placeOf(change) {
+  const messages = change.messages ? counted(change.messages, 'message') : ''
+  const place = change.vhost && change.name && change.kind !== 'vhost' ? ` in ${change.vhost}` : ''
+  if (change.kind === 'messages') return `${messages || 'Messages'} of a queue${place}`
+  return `${kindOf(change)}${place}${messages && `, with ${messages}`}`
+}
 
 /** @param {Api.AuditChange} change */
-const actionOf = ({ action }) => badge(...ACTIONS[action])
+const actionOf = ({ action, operation }) =>
+  badge(operation ? operation[0].toUpperCase() + operation.slice(1) : ACTIONS[action][0], ACTIONS[action][1])
+
+/** @param {Api.AuditChange} change */
+const valuesOf = ({ values = [] }) => el('div', {}, ...values.map((value) => el('p', {}, describeChange(value))))
 
 /** @returns {import('../routes.js').Page} */
 export function auditLog() {
@@ -79,14 +88,14 @@ export function auditLog() {
     empty: emptyState({ icon: 'audit', title: 'No changes yet',
       text: 'Changes of queues, exchanges, users, policies and other definitions appear here.' }),
   })
-  const [description, notices] = [el('span', {}, 'Who changed which definitions.'), slot()]
+  const [description, notices] = [el('span', {}, 'Who changed definitions and deleted messages.'), slot()]
 
   async function refresh() {
     await list.refresh()
     // A leader with an older release has no status.
     const status = await /** @type {Promise<Api.AuditLogStatus>} */ (get('activity/status')).catch(() => null)
     if (!status) return
-    setText(description, `Who changed which definitions. Entries are kept for ${duration(status.retention_seconds)}, ` +
+    setText(description, `Who changed definitions and deleted messages. Entries are kept for ${duration(status.retention_seconds)}, ` +
       `up to ${bytes(status.bytes_max)}; ${bytes(status.bytes)} is in use.`)
     notices.update(
       status.dropped > 0 && notice('warning',
@@ -101,7 +110,8 @@ export function auditLog() {
 function changesOf({ changes, changes_count: all }) {
   const rows = rowsOf({
     caption: 'Changes', key: (/** @type {Api.AuditChange} */ change) => JSON.stringify(change),
-    columns: [{ label: 'Action', content: actionOf }, { label: 'Resource', text: nameOf, note: placeOf }],
+    columns: [{ label: 'Action', content: actionOf }, { label: 'Resource', text: nameOf, note: placeOf },
+      ...changes.some(({ values }) => values) ? [{ label: 'Values', content: valuesOf }] : []],
   })
   rows.update(changes)
   return [rows.node, all > changes.length &&
@@ -111,7 +121,7 @@ function changesOf({ changes, changes_count: all }) {
 /** @param {Api.AuditEntry} entry */
 function details(entry) {
   const { timestamp, user, address, protocol } = entry
-  inform({ title: 'Change details', content: [
+  inform({ title: 'Change details', isWide: true, content: [
     el('p', {}, `${date(timestamp)}, by `, el('b', {}, user || 'the broker'), ` from ${address} (${protocol}).`),
     ...changesOf(entry)] })
 }

@@ -1,14 +1,16 @@
 // Export and import of definitions.
 
-import { get, path, vhostNames } from '../api.js'
+import { change, get, path, vhostNames } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
-import { count, counted } from '../format.js'
+import { count, counted, plain } from '../format.js'
 import { stringifyJson } from '../json.js'
 import { refreshNow } from '../poll.js'
 import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
 import { ask } from '../ui/dialog.js'
+import { optional } from '../ui/form.js'
 import { localList } from '../ui/list.js'
+import { describeChange, effectsNotice, lossOf } from './policies/effects.js'
 
 /** @type {Record<string, string>} those whose name in the document is not the label */
 const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
@@ -20,6 +22,12 @@ const PAUSED = [
   { component: 'federation-upstream', what: 'upstream',
     advice: 'Resume each on the Federation page once no other broker with this cluster name uses it.' },
 ]
+
+const LISTED_MAX = 50
+
+/** The API also lists what it has imported and paused. @param {Api.LeftOut} entry */
+const isPaused = ({ object, code, field }) =>
+  PAUSED.some(({ component }) => component === object.component) && code === 'unsupported' && field === 'value'
 
 /** @param {string} text */
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1)
@@ -41,7 +49,7 @@ export function definitions() {
     const chosen = file.files?.[0]
     if (!chosen) return fill(error, 'Choose a file first.')
     try {
-      confirm(await read(chosen), chosen.name, to.path(), result.show)
+      await confirm(await read(chosen), chosen.name, to.path(), result.show)
     } catch (failure) {
       fill(error, `Cannot import ${chosen.name}: ${failure instanceof Error ? failure.message : failure}`)
     }
@@ -97,21 +105,56 @@ async function read(file) {
  * @param {string} target
  * @param {(leftOut: Api.LeftOut[]) => void} show
  */
-function confirm({ text, document }, name, target, show) {
+async function confirm({ text, document }, name, target, show) {
+  /** @type {Promise<Api.ImportPreview>} */
+  const request = change('POST', target.replace('definitions', 'definitions-preview'), text)
+  // An older leader has no such route.
+  const preview = await request.catch((error) => error.status === 404 ? null : Promise.reject(error))
   /** @type {[string, string][]} */
   const found = Object.entries(document).flatMap(([section, entries]) =>
     Array.isArray(entries) && entries.length > 0 ? [[labelOf(section), count(entries.length)]] : [])
   ask({
-    title: `Import ${name}`, action: 'Import', done: '',
+    title: `Import ${name}`, action: 'Import', done: '', isWide: true,
+    isDangerous: Boolean(lossOf(preview?.effects) || preview?.disabled_behaviours.length),
     content: [
       found.length > 0 ? properties(found, { isNarrow: true }).node
         : notice('warning', 'The file contains no definitions.'),
+      ...preview ? consequences(preview) : [],
       notice('info', 'Existing users, permissions, policies, limits, topics and subscriptions are replaced. ',
         'Existing queues and exchanges are not changed.')],
     // The text as it is: JavaScript would round large integers.
     requests: () => [{ method: 'POST', path: target, body: text, file: name }],
     then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? []),
   })
+}
+
+/** @param {string} section @param {Record<string, unknown>} object @param {string} text */
+const item = (section, object, text) =>
+  el('li', {}, el('b', {}, [labelOf(section), ...Object.values(object).map(plain)].join(' · ')), text && `: ${text}`)
+
+/** @param {string} title @param {HTMLElement[]} items @param {boolean} [isOpen] */
+const group = (title, items, isOpen = true) => items.length > 0 && optional(`${title} (${count(items.length)})`, isOpen,
+  el('ul', {}, ...items.slice(0, LISTED_MAX),
+    items.length > LISTED_MAX && el('li', { class: 'muted' }, `and ${count(items.length - LISTED_MAX)} more`)))
+
+/** @param {Api.ImportPreview} preview */
+function consequences({ effects, disabled_behaviours: flags, differences, left_out: leftOut, unknown_fields: unknown }) {
+  /** @param {Api.Difference['kind']} wanted */
+  const of = (wanted) => differences.filter(({ kind }) => kind === wanted)
+    .map(({ section, object, values }) => item(section, object, values.map(describeChange).join('; ')))
+  /** @param {Api.LeftOut} entry */
+  const problem = ({ section, object, field, reason }) => item(section, object, field ? `${field}: ${reason}` : reason)
+  return [
+    effectsNotice(effects),
+    flags.length > 0 && notice('danger', `This disables behaviour flags: ${flags.join(', ')}.`),
+    differences.length === 0 && notice('ok', 'The broker matches the file.'),
+    group('Changed', of('changed')),
+    group('Different, and cannot be changed', of('conflict')),
+    group('Skipped', leftOut.filter((entry) => !isPaused(entry)).map(problem)),
+    group('Ignored fields', unknown.map(problem)),
+    group('New', of('missing'), false),
+    group('Only in the broker, and kept', of('extra'), false),
+  ]
 }
 
 /** The result of the last import. */
@@ -131,9 +174,6 @@ function outcome() {
 
   /** @param {Api.LeftOut[]} leftOut */
   function show(leftOut) {
-    // The API also lists what it has imported and paused.
-    const isPaused = (/** @type {Api.LeftOut} */ { object, code, field }) =>
-      PAUSED.some(({ component }) => component === object.component) && code === 'unsupported' && field === 'value'
     entries = leftOut.filter((entry) => !isPaused(entry))
     const paused = PAUSED.map(({ component, what, advice }) => {
       const n = leftOut.filter((entry) => isPaused(entry) && entry.object.component === component).length

@@ -29,6 +29,7 @@ import { announce } from './toast.js'
  * @property {() => Request[]} requests what is sent, in order; read again whenever a field changes
  * @property {boolean} [isBatch] the requests are independent: a refusal becomes an answer, as an `ApiError`,
  *   and closing the dialog skips the rest
+ * @property {() => Promise<string | null>} [warn] a harm that the user must confirm by submitting again
  * @property {string} done what is said afterwards; nothing if it is empty
  * @property {(answers: T[]) => string | null} [check] why it did not do what it was for, though the
  *   broker refused nothing
@@ -105,6 +106,9 @@ export function ask(question) {
     }
   }
 
+  /** What the user was last warned about. */
+  let warnedOf = ''
+
   /** @param {SubmitEvent} event */
   async function send(event) {
     event.preventDefault()
@@ -117,6 +121,11 @@ export function ask(question) {
     const answers = []
     try {
       all = requests()
+      const warning = warnedOf === stringifyJson(all) ? null : await question.warn?.()
+      if (warning) {
+        warnedOf = stringifyJson(all)
+        throw new Error(`${warning} Select “${action}” again to confirm.`)
+      }
       for (const { method, path, body } of all) {
         if (isBatch && !dialog.open) break
         if (isBatch && all.length > 1) setText(submit, `${answers.length} of ${all.length} done`)

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isthmus_api::audit_log::{AuditAction as Action, AuditChange};
-use isthmus_broker::{Author, Definition};
+use isthmus_api::previews::ValueChange;
+use isthmus_broker::{Author, Definition, DeletedMessages};
 use isthmus_definitions::objects::query;
 use isthmus_model::internal::{MESH_PREFIX, is_link_name};
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 
+use super::values;
 use crate::traffic::HTTP;
 
 /// Not the module's path, because users filter their logs by it.
@@ -17,9 +19,12 @@ const QUEUE_POLICY: &str = "queue_access_policy";
 const TOPIC_POLICY: &str = "topic_access_policy";
 const STREAM_POLICY: &str = "data_stream_access_policy";
 
-/// A changed definition. It has no values except access policies: users have password hashes.
+/// The kind of an operation on a queue's messages.
+pub(crate) const MESSAGES: &str = "messages";
+
+/// A changed definition, or an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Changed {
+pub(crate) struct Changed {
     pub(super) action: Action,
     kind: &'static str,
     /// Empty for what belongs to none.
@@ -27,6 +32,10 @@ pub(super) struct Changed {
     name: Box<str>,
     /// The new access policy, until it is logged.
     policy: Option<Box<str>>,
+    /// See [`AuditChange::operation`].
+    pub(crate) operation: Option<&'static str>,
+    pub(crate) messages: Option<u64>,
+    pub(crate) values: Vec<ValueChange>,
 }
 
 /// What is different between `removed` and `added`. Bindings that went with what they led to are not
@@ -35,7 +44,21 @@ pub(super) fn describe(
     author: &Author,
     added: &[Definition],
     removed: &[Definition],
+    messages: Option<&DeletedMessages>,
 ) -> Vec<Changed> {
+    let mut changes = of_definitions(author, added, removed);
+    if let Some(DeletedMessages { vhost, queue, count }) = messages {
+        if removed.is_empty() {
+            let purge = Changed::new(Action::Deleted, MESSAGES, vhost, queue);
+            changes.push(Changed { operation: Some("purged"), ..purge });
+        }
+        let own = changes.iter_mut().filter(|it| *it.name == **queue && it.kind != "exchange");
+        own.for_each(|change| change.messages = Some(*count));
+    }
+    changes
+}
+
+fn of_definitions(author: &Author, added: &[Definition], removed: &[Definition]) -> Vec<Changed> {
     if author.protocol != HTTP && added.iter().chain(removed).all(is_of_link) {
         return Vec::new();
     }
@@ -45,11 +68,12 @@ pub(super) fn describe(
         .iter()
         .filter(|definition| !added.iter().any(|new| is_same(new, definition)))
         .filter(|definition| are_all_bindings || !is_binding(definition))
-        .map(|definition| changed(Action::Deleted, definition));
+        .map(|old| changed(Action::Deleted, old).with_values(Some(old), None));
     let new = added.iter().flat_map(|definition| {
         let old = removed.iter().find(|old| is_same(old, definition));
         let action = if old.is_some() { Action::Changed } else { Action::Created };
-        let own = (old != Some(definition)).then(|| changed(action, definition));
+        let own = (old != Some(definition))
+            .then(|| changed(action, definition).with_values(old, Some(definition)));
         own.into_iter().chain(changed_policies(old, definition))
     });
     deleted.chain(new).collect()
@@ -195,8 +219,17 @@ fn changed(action: Action, definition: &Definition) -> Changed {
 }
 
 impl Changed {
-    pub(super) fn new(action: Action, kind: &'static str, vhost: &str, name: &str) -> Changed {
-        Changed { action, kind, vhost: vhost.into(), name: name.into(), policy: None }
+    pub(crate) fn new(action: Action, kind: &'static str, vhost: &str, name: &str) -> Changed {
+        let (vhost, name, values) = (vhost.into(), name.into(), Vec::new());
+        Changed { action, kind, vhost, name, policy: None, operation: None, messages: None, values }
+    }
+
+    fn with_values(self, old: Option<&Definition>, new: Option<&Definition>) -> Changed {
+        let operation = match self.kind {
+            "behaviour" => Some(if new.is_some() { "enabled" } else { "disabled" }),
+            _ => values::pausing(old, new),
+        };
+        Changed { operation, values: values::between(old, new), ..self }
     }
 
     /// The user whom this has deleted, if it has.
@@ -206,6 +239,10 @@ impl Changed {
 
     pub(super) fn created_user(&self) -> Option<&str> {
         (self.action == Action::Created && self.kind == "user").then_some(&*self.name)
+    }
+
+    pub(super) fn is_of_messages(&self) -> bool {
+        self.kind == MESSAGES
     }
 
     pub(super) fn is_access_policy(&self) -> bool {
@@ -223,12 +260,15 @@ impl Changed {
         tracing::info!(
             target: LOG_TARGET,
             %user, %address, protocol, action, kind, vhost, name = &*self.name,
+            operation = self.operation, messages = self.messages,
             policy = policy.as_deref(), "definition changed"
         );
     }
 
     pub(super) fn show(&self) -> AuditChange {
         let (vhost, name) = (self.vhost.to_string(), self.name.to_string());
-        AuditChange { action: self.action, kind: self.kind.to_owned(), vhost, name }
+        let Changed { action, messages, .. } = *self;
+        let (kind, operation) = (self.kind.to_owned(), self.operation.map(str::to_owned));
+        AuditChange { action, kind, vhost, name, operation, messages, values: self.values.clone() }
     }
 }

@@ -13,7 +13,7 @@ use isthmus_api::audit_log::{AuditEntry, AuditLogStatus};
 use super::SHOWN_MAX;
 use crate::traffic::HTTP;
 
-/// What an entry and a change count beside their names, for field names and indexes.
+/// What an entry, a change and a value count beside their names, for field names and indexes.
 const ENTRY_BYTES: usize = 512;
 const CHANGE_BYTES: usize = 128;
 
@@ -41,7 +41,10 @@ fn source(entry: &AuditEntry) -> Source {
 }
 
 fn size(entry: &AuditEntry) -> u64 {
-    let changes = entry.changes.iter().map(|it| CHANGE_BYTES + it.vhost.len() + it.name.len());
+    let changes = entry.changes.iter().map(|it| {
+        let values = it.values.iter().map(|value| CHANGE_BYTES + value.describe().len());
+        CHANGE_BYTES + it.vhost.len() + it.name.len() + values.sum::<usize>()
+    });
     (ENTRY_BYTES + entry.user.len() + changes.sum::<usize>()) as u64
 }
 

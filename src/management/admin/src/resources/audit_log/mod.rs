@@ -9,6 +9,7 @@ mod recorder;
 mod store;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::borrow::Cow;
 use std::collections::{HashSet, VecDeque};
@@ -27,10 +28,10 @@ use isthmus_model::SettingKind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use self::change::Changed;
+pub(crate) use self::change::{Changed, MESSAGES};
 pub use self::history::AuditRetention;
 use self::history::History;
-use self::recorder::{Recorder, new_entry};
+use self::recorder::{OPEN_MAX, Recorder, new_entry};
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part, Row};
 use crate::api::routes::{Route, table};
@@ -142,8 +143,8 @@ impl AuditLog {
 
 impl Last {
     fn add(&mut self, change: Change, now: SystemTime) {
-        let Change { author, added, removed, is_complete, audit } = change;
-        let changes = change::describe(&author, &added, &removed);
+        let Change { author, added, removed, is_complete, messages, audit } = change;
+        let changes = change::describe(&author, &added, &removed, messages.as_ref());
         if changes.is_empty() {
             return;
         }
@@ -234,7 +235,11 @@ impl Last {
     /// Forgets the oldest entries, and deleted definitions whose time is over.
     fn forget(&mut self, now: SystemTime) {
         while self.entries.len() >= REMEMBERED_MAX {
-            self.entries.pop_front();
+            // Other changes must not displace a deletion that can still be undone.
+            let is_final =
+                |entry: &Entry| entry.deleted.is_empty() || entry.why_final(now).is_some();
+            let spare = self.entries.iter().take(REMEMBERED_MAX - OPEN_MAX).position(is_final);
+            self.entries.remove(spare.unwrap_or(0));
         }
         let is_over = |a: &&mut Entry| now.duration_since(a.at).is_ok_and(|age| age > KEPT);
         for entry in self.entries.iter_mut().take_while(is_over) {
@@ -252,7 +257,9 @@ impl Entry {
         is_complete: bool,
     ) -> AuditEntry {
         let only_deletes = changes.iter().all(|change| change.action == Action::Deleted);
-        if !only_deletes {
+        if changes.iter().any(|change| change.is_of_messages()) {
+            self.final_because = Some("only definitions can be restored");
+        } else if !only_deletes {
             self.final_because = Some("the change included more than deletions");
         } else if removed.iter().any(|definition| matches!(definition, Definition::Vhost(_))) {
             self.final_because = Some("the contents of a deleted virtual host are not kept");
@@ -303,8 +310,7 @@ impl Row for Listed {
 
     fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
         let AuditEntry { user, address, changes, .. } = &*self.0;
-        let texts =
-            changes.iter().flat_map(|it| [&*it.name, &*it.vhost, &*it.kind, it.action.name()]);
+        let texts = changes.iter().flat_map(|it| [&*it.name, &*it.vhost, &*it.kind, it.verb()]);
         texts.chain([user.as_str(), address.as_str()]).any(filter)
     }
 

@@ -9,9 +9,10 @@ use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
 use isthmus_broker::Author;
+use isthmus_model::CommandError;
 
 use super::Action;
-use super::change::Changed;
+use super::change::{Changed, MESSAGES};
 use super::recorder::new_entry;
 use super::store::FLUSH_TIMEOUT;
 use crate::api::{Api, ApiError, request};
@@ -28,21 +29,48 @@ impl Api {
         vhost: &str,
         name: &str,
     ) -> Result<(), ApiError> {
-        let Some(author) = request::author().filter(|_| self.stores_audit_log()) else {
-            return Ok(());
-        };
-        let id = {
-            let mut last = self.audit_log.last.lock();
-            let stamp = last.recorder.stamp(SystemTime::now());
-            let mut entry = new_entry(stamp, &author);
-            entry.changes.push(Changed::new(Action::Requested, kind, vhost, name).show());
-            entry.changes_count = 1;
-            last.history.add(entry, false);
-            stamp.id
-        };
+        let Some((_, id)) = self.add_intent(kind, vhost, name) else { return Ok(()) };
         request::set_audit_intent(id);
         let is_stored = self.audit_log.wait_stored(id, INTENT_TIMEOUT).await;
         is_stored.then_some(()).ok_or(ApiError::Unavailable)
+    }
+
+    fn add_intent(&self, kind: &'static str, vhost: &str, name: &str) -> Option<(Author, u64)> {
+        let author = request::author().filter(|_| self.stores_audit_log())?;
+        let mut last = self.audit_log.last.lock();
+        let stamp = last.recorder.stamp(SystemTime::now());
+        let mut entry = new_entry(stamp, &author);
+        entry.changes.push(Changed::new(Action::Requested, kind, vhost, name).show());
+        entry.changes_count = 1;
+        last.history.add(entry, false);
+        Some((author, stamp.id))
+    }
+
+    /// Runs an `operation` on a queue's messages, which may outlast the current request. It returns
+    /// its changes beside its result.
+    pub(crate) fn audit_messages<T, F: Future<Output = (T, Vec<Changed>)>>(
+        self: &Arc<Self>,
+        (vhost, queue): (&str, &str),
+        operation: F,
+    ) -> impl Future<Output = Result<T, CommandError>> + use<T, F> {
+        let (api, intent) = (Arc::clone(self), self.add_intent(MESSAGES, vhost, queue));
+        async move {
+            let Some((author, id)) = intent else { return Ok(operation.await.0) };
+            if !api.audit_log.wait_stored(id, INTENT_TIMEOUT).await {
+                return Err(CommandError::NotLeader);
+            }
+            let (result, changes) = operation.await;
+            for mut change in changes {
+                match api.stores_audit_log() {
+                    true => drop(api.audit_as(author.clone(), change)),
+                    false => change.log(&author),
+                }
+            }
+            api.audit_log.last.lock().history.remove(id);
+            api.audit_log.changed.notify_one();
+            api.audit_log.flush(FLUSH_TIMEOUT).await;
+            Ok(result)
+        }
     }
 
     /// Records the outcome of an operation. [`Api::audit_intent`] must precede the operation.

@@ -13,7 +13,7 @@ use super::change::{self, Changed};
 use super::{SHOWN_MAX, store};
 
 /// Requests that can add to their entries at the same time. Others continue in a new entry.
-const OPEN_MAX: usize = 64;
+pub(super) const OPEN_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
@@ -64,8 +64,9 @@ impl RecordChanges for Recorder {
         let mut open = self.open.lock();
         let (mut closed, mut touched) = (Vec::new(), BTreeMap::new());
         for (author, change) in changes {
-            let described = change::describe(&author, &change.added, &change.removed);
-            let deleting = change::describe(&author, &[], change.deleting.as_slice());
+            let described =
+                change::describe(&author, &change.added, &change.removed, change.messages.as_ref());
+            let deleting = change::describe(&author, &[], change.deleting.as_slice(), None);
             if described.is_empty() && deleting.is_empty() {
                 continue;
             }

@@ -206,6 +206,7 @@ fn deleted_definitions_are_bounded() {
         added: Vec::new(),
         removed: (0..count).map(definition).collect(),
         is_complete: true,
+        messages: None,
         audit: None,
     };
     let (mut last, now) = (Last::default(), SystemTime::now());
@@ -238,10 +239,10 @@ async fn nothing_can_be_undone_once_another_node_leads() {
         request: 0,
     };
     let (added, removed) = (vec![Definition::Vhost("v".into())], Vec::new());
-    audit_log
-        .last
-        .lock()
-        .add(Change { author, added, removed, is_complete: true, audit: None }, SystemTime::now());
+    audit_log.last.lock().add(
+        Change { author, added, removed, is_complete: true, messages: None, audit: None },
+        SystemTime::now(),
+    );
     assert_eq!(audit_log.last.lock().entries.len(), 1);
     leads.send(false).unwrap();
     while !audit_log.last.lock().entries.is_empty() {
@@ -253,7 +254,10 @@ fn create_vhost(last: &mut Last, user: &str, protocol: &'static str) {
     let author =
         Author { user: user.into(), address: ([127, 0, 0, 1], 1).into(), protocol, request: 0 };
     let (added, removed) = (vec![Definition::Vhost("v".into())], Vec::new());
-    last.add(Change { author, added, removed, is_complete: true, audit: None }, SystemTime::now());
+    last.add(
+        Change { author, added, removed, is_complete: true, messages: None, audit: None },
+        SystemTime::now(),
+    );
 }
 
 #[test]

@@ -73,6 +73,7 @@ impl Row for Listed {
             exclusive: consumer.is_exclusive,
             prefetch_count: consumer.prefetch.unwrap_or_default(),
             messages_unacknowledged: consumer.unacked,
+            silent_seconds: consumer.silent_for.map(|time| time.as_secs()),
             active: consumer.is_active,
             activity_status: ConsumerActivity::new(consumer.is_single, consumer.is_active),
             arguments: priority.into_iter().collect(),

@@ -10,15 +10,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::{FromRequest, Path, State};
+use axum::http::{StatusCode, header};
 use isthmus_api::definitions::{DefinitionsDocument, ImportReport, LeftOut};
-use isthmus_definitions::Definitions;
+use isthmus_api::previews::ImportPreview;
+use isthmus_definitions::{Definitions, Document};
+use tokio::sync::OwnedMutexGuard;
 
-use crate::api::body::WithSchema;
+use crate::api::body::{Unread, WithSchema};
 use crate::api::caller::{Caller, Tag};
 use crate::api::routes::{Route, table};
 use crate::api::signature::{Either, Encoded};
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, request};
 
 pub(super) const ROUTES: &[Route] = table! {
@@ -27,6 +30,8 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/definitions" administrator import "Import definitions";
     get    "/api/definitions/{vhost}" administrator export_vhost "Export the definitions of a virtual host";
     post   "/api/definitions/{vhost}" administrator import_vhost "Import definitions into a virtual host";
+    post   "/api/definitions-preview" administrator preview "Compare definitions with the broker, and preview their import";
+    post   "/api/definitions-preview/{vhost}" administrator preview "The same for one virtual host";
 };
 
 impl Api {
@@ -70,38 +75,68 @@ async fn export_vhost(
 async fn import(
     State(api): ApiState,
     caller: Caller,
-    headers: HeaderMap,
-    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+    body: Unread<DefinitionsDocument>,
 ) -> Result<ImportResponse, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    import_body(&api, &caller, None, &headers, &body).await
+    import_body(&api, &caller, None, body).await
 }
 
 async fn import_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-    headers: HeaderMap,
-    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+    body: Unread<DefinitionsDocument>,
 ) -> Result<ImportResponse, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    import_body(&api, &caller, Some(vhost), &headers, &body).await
+    import_body(&api, &caller, Some(vhost), body).await
+}
+
+/// Reads a document. Its turn keeps other large documents out of memory.
+async fn read(
+    api: &Api,
+    WithSchema(request, _): Unread<DefinitionsDocument>,
+) -> Result<(Document, OwnedMutexGuard<()>), ApiError> {
+    let content_type = request.headers().get(header::CONTENT_TYPE).cloned();
+    let body = Bytes::from_request(request, &()).await?;
+    let turn = Arc::clone(&api.importing).lock_owned().await;
+    spawn_blocking(move || {
+        let content_type = content_type.as_ref().and_then(|value| value.to_str().ok());
+        Ok((form::from_request(content_type, &body)?, turn))
+    })
+    .await?
+}
+
+async fn preview(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    body: Unread<DefinitionsDocument>,
+) -> Result<Json<ImportPreview>, ApiError> {
+    let vhost = vhost.map(|Path(vhost)| vhost);
+    if let Some(vhost) = &vhost {
+        caller.must_see(&api, vhost).await?;
+    }
+    let ((document, turn), definitions) = (read(&api, body).await?, api.definitions()?);
+    let previewing = request::spawn(async move {
+        let _turn = turn;
+        definitions.preview_import(document, vhost).await
+    });
+    Ok(Json(previewing.await.map_err(|_| ApiError::Unavailable)??))
 }
 
 async fn import_body(
     api: &Api,
     caller: &Caller,
     vhost: Option<String>,
-    headers: &HeaderMap,
-    body: &[u8],
+    body: Unread<DefinitionsDocument>,
 ) -> Result<ImportResponse, ApiError> {
-    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let document = form::from_request(content_type, body)?;
+    let (document, turn) = read(api, body).await?;
     let (definitions, shown) = (api.definitions()?, vhost.clone());
     // In a task of its own, so that it completes even if the client disconnects.
     let user = Arc::clone(&caller.user);
     let importing = request::spawn(async move {
+        let _turn = turn;
         definitions.apply(definitions.plan(document, vhost).await?.on_behalf_of(user)).await
     });
     let left_out = importing.await.map_err(|_| ApiError::Unavailable)??;

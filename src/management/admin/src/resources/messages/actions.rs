@@ -14,8 +14,9 @@ use axum::http::StatusCode;
 use isthmus_api::jobs::{
     ActOnMessages, JobPreview, JobProgress, JobStatus, JobTask, MessageAction, SkippedMessages,
 };
+use isthmus_api::previews::ValueChange;
 use isthmus_broker::redrive::{NoSource, Sources, manages_bridges};
-use isthmus_broker::{Broker, Client};
+use isthmus_broker::{Broker, Client, Room};
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
 use isthmus_model::{
     Annotations, Batch, Candidate, CommandError, Filter, Outcome, Record, Sequence, Settlement,
@@ -25,10 +26,11 @@ use isthmus_model::{
 use super::jobs::Job;
 use super::publish;
 use super::scan::{Conditions, Place, Search, ranges};
-use crate::api::body::Body;
+use crate::api::body::Unread;
 use crate::api::caller::Caller;
 use crate::api::signature::Either;
 use crate::api::{Api, ApiError, ApiState};
+use crate::resources::audit_log::{Action, Changed, MESSAGES};
 use crate::resources::streams;
 
 /// Messages that are taken out together.
@@ -68,11 +70,11 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    body: Body<ActOnMessages>,
+    body: Unread<ActOnMessages>,
 ) -> Result<Either<Json<JobPreview>, (StatusCode, Json<JobStatus>)>, ApiError> {
-    let request = body.0?;
-    let is_dry = request.dry_run;
     let client = caller.client(&api, &vhost).await?;
+    let request: ActOnMessages = body.read().await.0?;
+    let is_dry = request.dry_run;
     streams::refuse(&api, &vhost, &queue, "acting on messages").await?;
     let name: Arc<str> = queue.into();
     let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
@@ -86,7 +88,7 @@ pub(super) async fn post(
         client.ask(|token| Command::Topology { token, change }).await?;
     }
     if is_dry {
-        return Ok(Either::Left(Json(operation.preview(&client).await?)));
+        return Ok(Either::Left(Json(operation.preview(&api, &client).await?)));
     }
     if operation.action == MessageAction::Copy {
         publish::must_have_room(&api)?;
@@ -95,8 +97,14 @@ pub(super) async fn post(
     let task = JobTask { action, vhost, queue: name, to, messages: ready };
     let broker = api.broker()?.clone();
     // Its own task: a client that disconnects does not end it half-way.
-    let job = api.jobs.start(caller.user.name(), task, |job| async move {
-        operation.run(&broker, &client, &job).await
+    let job = api.jobs.start(caller.user.name(), task, |job| {
+        let (operation, mut progress) = (Arc::new(operation), Progress::default());
+        let (vhost, queue) = (Arc::clone(&operation.vhost), Arc::clone(&operation.queue));
+        let audited = api.audit_messages((&vhost, &queue), async move {
+            let result = operation.run(&broker, &client, &job, &mut progress).await;
+            (result, operation.audited(&progress))
+        });
+        async { audited.await? }
     })?;
     job.response().await.map(Either::Right)
 }
@@ -180,9 +188,22 @@ impl Operation {
         Ok(look)
     }
 
-    async fn preview(self, client: &Client) -> Result<JobPreview, CommandError> {
+    async fn preview(self, api: &Api, client: &Client) -> Result<JobPreview, ApiError> {
+        let vhost = Arc::clone(&self.vhost);
         let look = Arc::new(self).count(client).await?;
-        let counts = lock(&look.counts);
+        let mut counts = std::mem::take(&mut *lock(&look.counts));
+        let names = Vec::from_iter(counts.goals.keys().cloned());
+        let rooms = api.inspect(move |leader| {
+            let dispatcher = leader.dispatcher();
+            let room = |name: Arc<str>| {
+                Some((
+                    dispatcher.room_of(dispatcher.topology().queue(&vhost, &name).ok()?.id)?,
+                    name,
+                ))
+            };
+            Vec::from_iter(names.into_iter().filter_map(room))
+        });
+        rooms.await?.into_iter().for_each(|(room, name)| counts.limit(name, room));
         Ok(JobPreview {
             messages: counts.goals.values().sum(),
             to: named(&counts.goals),
@@ -192,25 +213,48 @@ impl Operation {
         })
     }
 
-    async fn run(self, broker: &Broker, client: &Client, job: &Job) -> Result<(), CommandError> {
-        let operation = Arc::new(self);
-        let mut progress = Progress::default();
+    /// What it has done, for the audit log.
+    fn audited(&self, progress: &Progress) -> Vec<Changed> {
+        let (action, operation) = match self.action {
+            MessageAction::Delete => (Action::Deleted, None),
+            MessageAction::Move => (Action::Changed, Some("moved")),
+            MessageAction::Copy => (Action::Created, Some("copied")),
+            MessageAction::Return => (Action::Changed, Some("redriven")),
+        };
+        let change = |(to, count): (&Arc<str>, &u64)| {
+            let mut change = Changed::new(action, MESSAGES, &self.vhost, &self.queue);
+            (change.operation, change.messages) = (operation, Some(*count));
+            let target =
+                ValueChange { field: "to".to_owned(), old: None, new: Some((**to).into()) };
+            change.values.extend(operation.map(|_| target));
+            change
+        };
+        progress.goals.iter().filter(|(_, count)| **count > 0).map(change).collect()
+    }
+
+    async fn run(
+        self: &Arc<Operation>,
+        broker: &Broker,
+        client: &Client,
+        job: &Job,
+        progress: &mut Progress,
+    ) -> Result<(), CommandError> {
         loop {
-            let before = (progress.done, lock(&operation.closed).len());
-            operation.pass(broker, client, job, &mut progress).await?;
-            if operation.action == MessageAction::Copy || job.is_stopping() {
+            let before = (progress.done, lock(&self.closed).len());
+            self.pass(broker, client, job, progress).await?;
+            if self.action == MessageAction::Copy || job.is_stopping() {
                 return Ok(());
             }
             // Messages can become ready out of order, behind the place of a pass. And what was put
             // back is counted by the next one.
-            if before == (progress.done, lock(&operation.closed).len()) {
+            if before == (progress.done, lock(&self.closed).len()) {
                 break;
             }
         }
         // A FIFO queue hands out only the front of each group, so the passes may not have seen all.
-        let queue = client.describe_queue(&operation.queue).await?;
+        let queue = client.describe_queue(&self.queue).await?;
         if queue.attributes.get(attributes::GROUPS).and_then(Value::as_str) == Some("strict") {
-            let look = operation.count(client).await?;
+            let look = self.count(client).await?;
             let mut left = lock(&look.counts);
             left.blocked = left.goals.values().sum();
             progress.report(job, &left);
@@ -358,6 +402,8 @@ fn named(goals: &Goals) -> Goals {
 struct Counts {
     /// What it would do.
     goals: Goals,
+    /// The bytes of those messages' bodies.
+    bytes: Goals,
     /// What stays, by the queue that does not take it.
     refused: BTreeMap<Arc<str>, (u64, String)>,
     without_goal: BTreeMap<NoSource, u64>,
@@ -372,6 +418,18 @@ impl Counts {
         }
         for (goal, (count, why)) in &other.refused {
             self.refused.entry(Arc::clone(goal)).or_insert((0, why.clone())).0 += count;
+        }
+    }
+
+    /// Lets the messages stay for which the queue `to` has no room now.
+    fn limit(&mut self, to: Arc<str>, room: Room) {
+        let (count, bytes) = (self.goals[&to], self.bytes[&to].max(1));
+        let by_size = u128::from(count) * u128::from(room.bytes.min(bytes)) / u128::from(bytes);
+        let fitting = room.messages.min(by_size as u64);
+        if fitting < count {
+            self.goals.insert(Arc::clone(&to), fitting);
+            let why = format!("queue '{to}' would be full, unless its consumers make room");
+            self.refused.insert(to, (count - fitting, why));
         }
     }
 
@@ -451,7 +509,9 @@ impl Filter for Look {
             return false;
         }
         if self.is_dry {
-            *lock(&self.counts).goals.entry(goal).or_default() += 1;
+            let mut counts = lock(&self.counts);
+            *counts.bytes.entry(Arc::clone(&goal)).or_default() += u64::from(message.1.body.len);
+            *counts.goals.entry(goal).or_default() += 1;
         }
         !self.is_dry
     }

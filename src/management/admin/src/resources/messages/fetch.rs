@@ -18,6 +18,7 @@ use super::scan::Search;
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::{ApiError, ApiState};
+use crate::resources::audit_log::{Action, Changed, MESSAGES};
 use crate::resources::streams;
 
 /// About how many bytes of bodies one answer has at the most.
@@ -82,8 +83,8 @@ pub(super) async fn post(
         AckMode::Settle(_) => caller.client(&api, &vhost).await?,
     };
     streams::refuse(&api, &vhost, &queue, "basic.get").await?;
-    let name = queue.clone();
-    let status = api.inspect(move |leader| leader.dispatcher().queue_status(&vhost, &name));
+    let (host, name) = (vhost.clone(), queue.clone());
+    let status = api.inspect(move |leader| leader.dispatcher().queue_status(&host, &name));
     let (status, _) = status.await?.ok_or(ApiError::NotFound)?;
     if body.count == 0 {
         return Ok(Json(Vec::new()));
@@ -107,7 +108,14 @@ pub(super) async fn post(
         }
     }
     if !settled.is_empty() {
-        client.settle(settled).await?;
+        let mut change = Changed::new(Action::Deleted, MESSAGES, &vhost, &queue);
+        (change.operation, change.messages) = (Some("consumed"), Some(settled.len() as u64));
+        let settling = async {
+            let result = client.settle(settled).await;
+            let changes = Vec::from_iter(result.is_ok().then_some(change));
+            (result, changes)
+        };
+        api.audit_messages((&vhost, &queue), settling).await??;
     }
     Ok(Json(shown))
 }

@@ -4,6 +4,7 @@ mod actions;
 pub(crate) mod browse;
 pub(crate) mod decoded;
 mod fetch;
+mod find;
 pub(crate) mod jobs;
 mod lossy;
 pub(crate) mod publish;
@@ -23,6 +24,7 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/transactions/{vhost}/{user}/{xid}/rollback" administrator transactions::rollback "Roll back a prepared transaction";
     delete "/api/transactions/{vhost}/{user}/{xid}" administrator transactions::forget "Forget a transaction that an operator has completed";
     get    "/api/queues/{vhost}/{name}/messages" management browse::list "Browse messages without changing them";
+    get    "/api/message-search/{vhost}" management find::get "Search all queues for messages in any state, by `text` or `selector`";
     post   "/api/queues/{vhost}/{name}/messages/act" management actions::post "Delete, move or copy messages, or redrive dead letters to their sources";
     post   "/api/queues/{vhost}/{name}/get" management fetch::post "Get messages, and requeue or remove them";
     post   "/api/exchanges/{vhost}/{name}/publish" management publish::post "Publish a message";

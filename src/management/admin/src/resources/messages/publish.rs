@@ -13,7 +13,7 @@ use isthmus_model::{
 };
 use serde_json::{Map, Value};
 
-use crate::api::body::Body;
+use crate::api::body::Unread;
 use crate::api::caller::Caller;
 use crate::api::{Api, ApiError, ApiState};
 use crate::resources::exchanges;
@@ -41,10 +41,10 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, exchange)): Path<(String, String)>,
-    body: Body<PublishMessage>,
+    body: Unread<PublishMessage>,
 ) -> Result<Json<PublishOutcome>, ApiError> {
-    let body = body.0?;
     let client = caller.client(&api, &vhost).await?;
+    let body: PublishMessage = body.read().await.0?;
     let properties = properties(&body.properties)?;
     let user = caller.user.name();
     if let Some(claimed) = properties.user_id.as_ref().filter(|claimed| ***claimed != **user) {

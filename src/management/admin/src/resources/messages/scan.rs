@@ -43,6 +43,8 @@ const END: Range<Sequence> = Sequence::MAX..Sequence::MAX;
 pub(crate) struct Conditions {
     selected: Option<Selected>,
     text: Option<Regex>,
+    /// Whether the text may also be in the properties, the headers or the routing key.
+    pub(super) is_text_anywhere: bool,
 }
 
 impl Conditions {
@@ -73,7 +75,7 @@ impl Conditions {
             let pattern = pattern.case_insensitive(true).build();
             Some(pattern.map_err(|error| ApiError::Invalid(format!("text: {error}")))?)
         };
-        Ok(Conditions { selected, text })
+        Ok(Conditions { selected, text, is_text_anywhere: false })
     }
 
     /// Whether every message will do.
@@ -108,11 +110,15 @@ impl Conditions {
     }
 
     fn hold_for(&self, candidate: &Candidate<'_>) -> bool {
+        let Candidate { batch, record, .. } = *candidate;
+        let has_text = |text: &Regex| {
+            text.is_match(searched(batch.body(record)))
+                || self.is_text_anywhere
+                    && (text.is_match(searched(batch.head(record)))
+                        || text.is_match(batch.routing_key(record).as_bytes()))
+        };
         self.selected.as_ref().is_none_or(|selected| selected.wants(candidate))
-            && self
-                .text
-                .as_ref()
-                .is_none_or(|text| text.is_match(searched(candidate.batch.body(candidate.record))))
+            && self.text.as_ref().is_none_or(has_text)
     }
 }
 
@@ -236,9 +242,10 @@ impl Filter for Search {
     }
 
     fn looks(&self, candidate: &Candidate<'_>) -> u64 {
-        let Conditions { selected, text } = &*self.conditions;
+        let Conditions { selected, text, is_text_anywhere } = &*self.conditions;
+        let head_bytes = if *is_text_anywhere { u64::from(candidate.record.head.len) } else { 0 };
         let body_bytes = u64::from(candidate.record.body.len).min(SEARCHED_BYTES_MAX as u64);
-        let searched = if text.is_some() { body_bytes / SEARCHED_BYTES } else { 0 };
+        let searched = if text.is_some() { (head_bytes + body_bytes) / SEARCHED_BYTES } else { 0 };
         selected.as_ref().map_or(1, |selected| selected.looks(candidate)) + searched
     }
 

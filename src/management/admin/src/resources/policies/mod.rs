@@ -36,11 +36,15 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/policies/{vhost}/{name}" management preview::get "A policy; `matches?pattern=` previews what a new one would apply to";
     put    "/api/policies/{vhost}/{name}" policymaker put "Create or replace a policy";
     delete "/api/policies/{vhost}/{name}" policymaker delete "Delete a policy";
+    post   "/api/policies/{vhost}/{name}/preview" policymaker preview::of_put "What creating or replacing a policy would do";
+    get    "/api/policies/{vhost}/{name}/deletion-preview" policymaker preview::of_deletion "What deleting a policy would do";
     get    "/api/operator-policies" management list "All operator policies";
     get    "/api/operator-policies/{vhost}" management list_of_vhost "The operator policies of a virtual host";
     get    "/api/operator-policies/{vhost}/{name}" management preview::get "An operator policy; `matches?pattern=` as for policies";
     put    "/api/operator-policies/{vhost}/{name}" administrator put "Create or replace an operator policy";
     delete "/api/operator-policies/{vhost}/{name}" administrator delete "Delete an operator policy";
+    post   "/api/operator-policies/{vhost}/{name}/preview" administrator preview::of_put "What creating or replacing an operator policy would do";
+    get    "/api/operator-policies/{vhost}/{name}/deletion-preview" administrator preview::of_deletion "What deleting an operator policy would do";
     get    "/api/parameters" policymaker parameters::list "All parameters of virtual hosts";
     get    "/api/parameters/{component}" policymaker parameters::list_of_component "The parameters of a component";
     get    "/api/parameters/{component}/{vhost}" policymaker parameters::list_of_vhost "The parameters of a component in a virtual host";

@@ -5,16 +5,21 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use isthmus_api::policies::{Policy, PolicyMatch, PolicyMatches, PolicyPreview};
+use isthmus_api::common::Object;
+use isthmus_api::policies::{Policy, PolicyMatch, PolicyMatches, PolicyPreview, PutPolicy};
+use isthmus_api::previews::PolicyEffects;
 use isthmus_broker::policy::{Effective, NamedPolicy};
+use isthmus_definitions::PolicyChange;
+use isthmus_definitions::objects::policy;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 use serde::Deserialize;
 
 use super::Kind;
+use crate::api::body::{Body, WithSchema};
 use crate::api::caller::Caller;
 use crate::api::signature::Either;
 use crate::api::view::{View, spawn_blocking};
-use crate::api::{Api, ApiError, ApiState};
+use crate::api::{Api, ApiError, ApiState, request};
 
 /// Names that are listed of each kind.
 const LISTED_MAX: usize = 100;
@@ -46,12 +51,48 @@ pub(super) async fn get(
         Some(pattern) if name == "matches" => {
             caller.must_see(&api, &vhost).await?;
             let table = table(pattern, &query);
-            preview(&api, kind.0, vhost, query.name.unwrap_or_default(), table)
-                .await
-                .map(Either::Right)
+            let key = SettingKey::of_vhost(kind.0, &vhost, &query.name.unwrap_or_default());
+            Ok(Either::Right(Json(preview(&api, key, Arc::new(table)).await?)))
         }
         _ => super::get(State(api), caller, kind, Path((vhost, name))).await.map(Either::Left),
     }
+}
+
+pub(super) async fn of_put(
+    State(api): ApiState,
+    caller: Caller,
+    Kind(kind): Kind,
+    Path((vhost, name)): Path<(String, String)>,
+    WithSchema(body, _): WithSchema<Body<Object>, PutPolicy>,
+) -> Result<Json<PolicyPreview>, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let (key, table) =
+        (SettingKey::of_vhost(kind, &vhost, &name), Arc::new(policy::table(body.0?)));
+    isthmus_broker::Policy::check_stream_keys(&table)
+        .map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let matches = preview(&api, key.clone(), Arc::clone(&table)).await?;
+    Ok(Json(PolicyPreview { effects: Some(effects(&api, (key, Some(table))).await?), ..matches }))
+}
+
+pub(super) async fn of_deletion(
+    State(api): ApiState,
+    caller: Caller,
+    Kind(kind): Kind,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<Json<PolicyEffects>, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let key = SettingKey::of_vhost(kind, &vhost, &name);
+    api.settings().await?.get(&key).ok_or(ApiError::NotFound)?;
+    Ok(Json(effects(&api, (key, None)).await?))
+}
+
+async fn effects(api: &Api, change: PolicyChange) -> Result<PolicyEffects, ApiError> {
+    let (turn, definitions) = (Arc::clone(&api.matching).lock_owned().await, api.definitions()?);
+    let comparing = request::spawn(async move {
+        let _turn = turn;
+        definitions.policy_effects(vec![change]).await
+    });
+    Ok(comparing.await.map_err(|_| ApiError::Unavailable)??)
 }
 
 /// The policy as a setting. What it would set does not matter.
@@ -74,24 +115,17 @@ fn table(pattern: &str, query: &PreviewQuery) -> Table {
     ])
 }
 
-async fn preview(
-    api: &Api,
-    kind: SettingKind,
-    vhost: String,
-    name: String,
-    table: Table,
-) -> Result<Json<PolicyPreview>, ApiError> {
-    isthmus_broker::Policy::parse(kind, &table)
+async fn preview(api: &Api, key: SettingKey, table: Arc<Table>) -> Result<PolicyPreview, ApiError> {
+    isthmus_broker::Policy::parse(key.kind, &table)
         .map_err(|error| ApiError::Invalid(error.to_string()))?;
     let turn = Arc::clone(&api.matching).lock_owned().await;
     let view = api.view().await?;
     let compared = move || {
         // Held to the end, even if the client has left.
         let _turn = turn;
-        let key = SettingKey::of_vhost(kind, &vhost, &name);
-        compare(&view, &key, &Arc::new(table), Instant::now() + TIME_MAX)
+        compare(&view, &key, &table, Instant::now() + TIME_MAX)
     };
-    Ok(Json(spawn_blocking(compared).await??))
+    spawn_blocking(compared).await?
 }
 
 /// What the policy `key` would apply to if it were `table`.
@@ -123,7 +157,8 @@ fn compare(
         let [now, then] = [now, &then].map(|all| of(all.of_exchange(&key.vhost, &exchange.name)));
         Some(matched(&exchange.name, key, now, then))
     });
-    let found = PolicyPreview { queues: listed(queues), exchanges: listed(exchanges) };
+    let found =
+        PolicyPreview { queues: listed(queues), exchanges: listed(exchanges), effects: None };
     if is_late() {
         let why = "pattern: matching it against all names takes too long. Patterns without \
              look-around and back-references are faster";

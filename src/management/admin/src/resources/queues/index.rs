@@ -29,6 +29,12 @@ const SOURCES_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Cache(Mutex<Option<(Arc<Index>, Instant)>>);
 
+impl Cache {
+    pub(super) async fn clear(&self) {
+        self.0.lock().await.take();
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     /// The queues that it covers.

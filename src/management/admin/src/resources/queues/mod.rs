@@ -7,6 +7,7 @@ mod history;
 pub(crate) mod index;
 pub(crate) mod memory_findings;
 pub(crate) mod metrics;
+mod pausing;
 pub(crate) mod search;
 
 use std::borrow::Cow;
@@ -19,7 +20,7 @@ use axum::{Extension, Json};
 use isthmus_api::connections::ConsumerActivity;
 use isthmus_api::field;
 use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
-use isthmus_broker::{Peer, QueueEntry, QueueStats, Unrestricted};
+use isthmus_broker::{PAUSED, Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
@@ -50,6 +51,8 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/queues/{vhost}/{name}" management put "Declare a queue, with SQS attributes and tags; a new one whose name ends in .fifo is a FIFO queue";
     delete "/api/queues/{vhost}/{name}" management delete "Delete a queue";
     delete "/api/queues/{vhost}/{name}/contents" management purge "Delete all ready messages of a queue";
+    put    "/api/queues/{vhost}/{name}/pause" management pausing::pause "Pause a queue's deliveries; it still accepts messages";
+    put    "/api/queues/{vhost}/{name}/resume" management pausing::resume "Resume a queue's deliveries";
     get    "/api/queues/{vhost}/{name}/history" management history::get "The last 10 minutes of a queue";
 };
 
@@ -143,7 +146,12 @@ impl Listed<'_> {
             auto_delete: def.auto_delete,
             fifo: index::is_fifo(set),
             arguments: to_object(&def.arguments),
-            state: "running".into(),
+            state: if set.is_some_and(|set| set.get(PAUSED).is_some()) {
+                "paused"
+            } else {
+                "running"
+            }
+            .into(),
             node: node.clone(),
             internal: internal::purpose(def).map(Into::into),
             policy: policy.as_deref().map(Into::into),

@@ -14,7 +14,7 @@ use isthmus_api::sqs::{
 use isthmus_model::QueueDef;
 
 use crate::api::aws::Target;
-use crate::api::body::{Body, decode, decode_json};
+use crate::api::body::{Body, Unread, decode, decode_json};
 use crate::api::routes::{Route, table};
 use crate::api::{Api, ApiError};
 use crate::resources::messages::publish;
@@ -60,11 +60,11 @@ async fn update(
 
 async fn send(
     target: Target,
-    body: Body<Unchecked<SendSqsMessage>>,
+    body: Unread<SendSqsMessage>,
 ) -> Result<Json<AcceptedMessage>, ApiError> {
     let queue = open(&target).await?;
     publish::must_have_room(&target.0)?;
-    Ok(Json(queue.send(decode(body)?).await?))
+    Ok(Json(queue.send(decode(body.read().await)?).await?))
 }
 
 async fn receive(

@@ -125,20 +125,28 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
     [...new Set([...offered, policy?.['apply-to'] ?? 'queues'])].map(
       (key) => /** @type {[string, string]} */ ([key, SCOPES[key] ?? key])), policy?.['apply-to'])
   const priority = el('input', { type: 'number', value: policy?.priority ?? 0, required: true })
-  const preview = policyPreview(base, () => ({ vhost: vhost(), name: name.value, pattern: pattern.value,
-    'apply-to': scope.value, priority: priority.value || '0' }), [chosen?.input, name, pattern, scope, priority])
+  /** @param {Record<string, unknown>} definition @returns {Api.PutPolicy} */
+  const body = (definition) =>
+    ({ pattern: pattern.value, 'apply-to': scope.value, priority: exactNumber(priority.value || '0'), definition })
+
+  function draft() {
+    try {
+      return body(fields.definition())
+    } catch {
+      return body({})
+    }
+  }
   fields.setScope(scope.value)
+  const preview = policyPreview(base, () => ({ vhost: vhost(), name: name.value, policy: draft() }))
   ask({
     title: policy ? `Edit ${policy.name}` : `Create ${one}`, action: policy ? 'Save' : `Create ${one}`,
-    done: 'Policy saved.', isWide: true,
+    done: 'Policy saved.', isWide: true, warn: preview.loss,
     content: [
       row(!policy && field('Name', name, 'A policy with the same name is replaced.'), chosen?.node,
         field('Pattern', pattern, 'A regular expression for names, such as ^orders\\.')),
       row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
-      preview, ...fields.content],
-    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`,
-      body: /** @satisfies {Api.PutPolicy} */ ({
-        pattern: pattern.value, 'apply-to': scope.value, priority: exactNumber(priority.value),
-        definition: fields.definition() }) }],
+      preview.node, ...fields.content],
+    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: body(fields.definition()) }],
   })
+  for (const event of ['input', 'click']) pattern.form?.addEventListener(event, preview.schedule)
 }

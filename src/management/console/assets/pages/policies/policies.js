@@ -1,6 +1,6 @@
 // The lists of policies and operator policies.
 
-import { path } from '../../api.js'
+import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { need } from '../../permissions.js'
 import { badges } from '../../ui/badge.js'
@@ -10,6 +10,7 @@ import { ask } from '../../ui/dialog.js'
 import { serverList } from '../../ui/list.js'
 import { tabs } from '../../ui/tabs.js'
 import { shortBadge } from '../exchanges/binding.js'
+import { effectsNotice } from './effects.js'
 import { SCOPES, editPolicy } from './form.js'
 import { describe } from './keys.js'
 
@@ -81,10 +82,15 @@ function policyList(kind) {
 }
 
 /** @param {Kind} kind @param {Api.Policy} policy */
-function deletePolicy(kind, { vhost, name }) {
+async function deletePolicy(kind, { vhost, name }) {
+  const target = `${kind.path}/${path`${vhost}/${name}`}`
+  // An older leader has no preview.
+  const effects = await /** @type {Promise<Api.PolicyEffects>} */ (get(`${target}/deletion-preview`))
+    .catch((error) => error.status === 404 ? null : Promise.reject(error))
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, done: 'Policy deleted.',
-    content: [el('p', {}, `Its settings stop applying at once. Where another ${kind.one} matches, that one applies instead.`)],
-    requests: () => [{ method: 'DELETE', path: `${kind.path}/${path`${vhost}/${name}`}` }],
+    content: [el('p', {}, `Its settings stop applying at once. Where another ${kind.one} matches, that one applies instead.`),
+      effectsNotice(effects)],
+    requests: () => [{ method: 'DELETE', path: target }],
   })
 }

@@ -1,8 +1,10 @@
-// Which queues and exchanges a policy would apply to, while its pattern is typed.
+// What a policy would do, while it is edited.
 
-import { get, path } from '../../api.js'
+import { change, get, path } from '../../api.js'
 import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
+import { stringifyJson } from '../../json.js'
+import { effectsNotice, lossOf } from './effects.js'
 
 const WAIT_MS = 300
 const NAMED_MAX = 8
@@ -25,37 +27,58 @@ function list(what, { matching, applies_to: applies, items }) {
 }
 
 /**
- * @param {string} base `policies` or `operator-policies`
- * @param {() => { vhost: string, name: string, pattern: string, 'apply-to': string, priority: string }} wanted
- * @param {(HTMLElement | undefined)[]} controls what it depends on
+ * @typedef {object} Draft
+ * @property {string} vhost
+ * @property {string} name
+ * @property {Api.PutPolicy} policy its definition is empty until a key is set
  */
-export function policyPreview(base, wanted, controls) {
+
+/** @param {string} base @param {Draft} draft @returns {Promise<Api.PolicyPreview>} */
+function load(base, { vhost, name, policy }) {
+  const { pattern, priority, 'apply-to': scope, definition } = policy
+  const query = new URLSearchParams({ name, pattern, 'apply-to': String(scope), priority: String(priority) })
+  /** @returns {Promise<Api.PolicyPreview>} */
+  const matches = () => get(`${base}/${path`${vhost}`}/matches?${query}`)
+  if (Object.keys(definition).length === 0) return matches()
+  /** @type {Promise<Api.PolicyPreview>} */
+  const preview = change('POST', `${base}/${path`${vhost}/${name || ' '}`}/preview`, policy)
+  // An older leader has no such route.
+  return preview.catch((error) => error.status === 404 ? matches() : Promise.reject(error))
+}
+
+/**
+ * @param {string} base `policies` or `operator-policies`
+ * @param {() => Draft} wanted
+ */
+export function policyPreview(base, wanted) {
   const node = el('div', { class: 'preview', role: 'status', tabindex: '0', 'aria-label': 'Preview' })
   /** @type {number | undefined} */
   let timer
 
-  /** @param {ReturnType<typeof wanted>} policy */
-  async function describe({ vhost, ...asked }) {
-    if (!asked.pattern) return [hint('Enter a pattern to see what the policy would apply to.')]
-    if (asked['apply-to'] === 'topics') return [hint('Applies to the matching routing keys at amq.topic.')]
-    /** @type {Api.PolicyPreview} */
-    const found = await get(`${base}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
-    const lists = [list(asked['apply-to'] === 'streams' ? 'stream' : 'queue', found.queues),
+  /** @param {Draft} draft */
+  async function describe(draft) {
+    const { pattern, 'apply-to': scope } = draft.policy
+    if (!pattern) return [hint('Enter a pattern to see what the policy would apply to.')]
+    if (scope === 'topics') return [hint('Applies to the matching routing keys at amq.topic.')]
+    const found = await load(base, draft)
+    const parts = [effectsNotice(found.effects), list(scope === 'streams' ? 'stream' : 'queue', found.queues),
       list('exchange', found.exchanges)].filter(Boolean)
-    return lists.length > 0 ? lists : [hint('Nothing matches yet. The policy also applies to what is created later.')]
+    return parts.length > 0 ? parts : [hint('Nothing matches yet. The policy also applies to what is created later.')]
   }
 
   async function update() {
     const asked = wanted()
     const content = await describe(asked).catch((error) => [el('p', { class: 'error' }, error.message)])
-    if (JSON.stringify(wanted()) === JSON.stringify(asked)) fill(node, ...content)
-  }
-  for (const control of controls) {
-    control?.addEventListener('input', () => {
-      clearTimeout(timer)
-      timer = setTimeout(update, WAIT_MS)
-    })
+    if (stringifyJson(wanted()) === stringifyJson(asked)) fill(node, ...content)
   }
   void update()
-  return node
+  return {
+    node,
+    /** Call it when a field has changed. */
+    schedule() {
+      clearTimeout(timer)
+      timer = setTimeout(update, WAIT_MS)
+    },
+    loss: async () => lossOf((await load(base, wanted())).effects),
+  }
 }

@@ -2,12 +2,14 @@
 
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
-import { count, counted } from '../../format.js'
+import { count, counted, duration } from '../../format.js'
 import { badge, badges, protocolBadge, status } from '../../ui/badge.js'
 import { linkButton } from '../../ui/button.js'
 import { emptyState, notice, slot } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { selectorCell } from '../connections/consumers.js'
+
+const SILENT_MIN_S = 10
 
 /** @param {Api.Consumer} consumer */
 const clientOf = ({ channel_details: { user_provided_name: name, peer_host: host, peer_port: port } }) =>
@@ -43,7 +45,8 @@ export function consumersTab({ vhost, name, latest }) {
       { label: 'Prefetch', text: (c) => c.prefetch_count ? count(c.prefetch_count) : 'Unlimited', isNumber: true,
         isWide: true, sort: 'prefetch_count' },
       { label: 'Unacked', text: (c) => count(c.messages_unacknowledged ?? 0), isNumber: true, isWide: true,
-        sort: 'messages_unacknowledged' },
+        sort: 'messages_unacknowledged',
+        note: ({ silent_seconds: seconds }) => seconds && seconds >= SILENT_MIN_S ? `none settled for ${duration(seconds)}` : '' },
       { label: '', content: ({ selector }) => selector && linkButton('Test',
         `${link('queues', vhost, name, 'messages')}?${new URLSearchParams({ selector })}`,
         { kind: 'quiet', icon: 'test', name: `Test the selector ${selector}` }) },

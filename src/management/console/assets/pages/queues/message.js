@@ -38,6 +38,7 @@ export const deathOf = ({ queue, reason, count }) =>
 
 /** Users cannot open the queues in which bridges and SNS keep messages. @param {string} queue */
 export const sourceName = (queue) => queue.replace(/^amq\.bridge\./, 'bridge ').replace(/^amq\.sns\./, 'SNS subscription ')
+  .replace(/^amq\.delayed\.$/, 'the scheduler').replace(/^amq\.delayed\./, 'exchange ')
 
 /**
  * One message with as much of its body as can be shown.

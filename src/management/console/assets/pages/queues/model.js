@@ -15,9 +15,10 @@ const PURPOSES = {
 export const pathOf = ({ vhost, name }) => path`queues/${vhost}/${name}`
 
 /** What sets a queue apart from a plain, durable one. @param {Api.Queue} queue */
-export function typeBadges({ fifo, type, dead_letter_target: isTarget, internal, exclusive, durable, auto_delete: isAuto }) {
-  if (internal) return [badge(PURPOSES[internal] ?? 'Internal')]
-  return [fifo && badge('FIFO', 'info'), type === 'quorum' && badge('Quorum', 'info'),
+export function typeBadges({ fifo, type, dead_letter_target: isTarget, internal, exclusive, durable, auto_delete: isAuto, state }) {
+  const paused = state === 'paused' ? [badge('Paused', 'warning')] : []
+  if (internal) return [...paused, badge(PURPOSES[internal] ?? 'Internal')]
+  return [...paused, fifo && badge('FIFO', 'info'), type === 'quorum' && badge('Quorum', 'info'),
     isTarget && badge('DLQ', 'warning'), exclusive && badge('Exclusive'),
     !durable && !exclusive && badge('Transient'), isAuto && badge('Auto-delete')].filter((one) => one !== false && one !== undefined)
 }

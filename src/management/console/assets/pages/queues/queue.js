@@ -15,6 +15,7 @@ import { convertToFifo, editQueue } from './form.js'
 import { messagesTab } from './messages.js'
 import { pathOf, typeBadges } from './model.js'
 import { overviewTab } from './overview.js'
+import { pauseQueue, resumeQueue } from './pause.js'
 import { deleteQueues, purgeQueues } from './remove.js'
 import { sendMessage } from './send.js'
 import { accessPolicyTab, settingsTab, tagsTab } from './settings.js'
@@ -39,18 +40,24 @@ export function queue({ names: [vhost, name, tab] }) {
     shared.changes += 1
     refreshNow()
   }
+  /** @type {Context} */
+  let context
+  const needs = [need('configure_queue', shared)]
+  const switches = [button('Pause', () => pauseQueue(context.latest()), { icon: 'pause', needs }),
+    button('Resume', () => resumeQueue(context.latest()), { icon: 'play', needs })]
   const page = objectPage({
     what: 'Queue', path: pathOf(shared), back: ['All queues', link('queues')], badges: typeBadges,
     actions: (/** @type {() => Api.QueueDetails} */ latest) => [
       button('Delete', () => deleteQueues([latest()], () => { location.hash = link('queues') }),
         { kind: 'danger', icon: 'trash', name: 'Delete queue', needs: [need('configure_queue', shared)] }),
       button('Purge', () => purgeQueues([latest()], changed), { icon: 'eraser', needs: [need('read_queue', shared)] }),
+      ...switches,
       button('Edit', () => editQueue(latest()), { icon: 'edit', needs: [need('configure_queue', shared)] }),
       button('Send message', () => sendMessage(latest(), changed), { kind: 'primary', icon: 'send',
         needs: () => [{ any: [needToPublish(shared), ...latest().sqs ? [need('send_to_queue', shared)] : []] }] }),
     ],
     build: (latest) => latest().type === 'stream' ? redirect(link('streams', vhost, name, ...tab ? [tab] : []))
-      : content(Object.assign(shared, { latest }), tab),
+      : content(context = Object.assign(shared, { latest }), tab, switches),
   })
   return { title: name, description: vhost !== '/' && `Virtual host ${vhost}`, ...page }
 }
@@ -62,8 +69,8 @@ function redirect(address) {
   return { content: [], refresh: async () => {} }
 }
 
-/** @param {Context} context @param {string | undefined} tab */
-function content(context, tab) {
+/** @param {Context} context @param {string | undefined} tab @param {HTMLElement[]} switches */
+function content(context, tab, switches) {
   const [notices, numbers] = [slot(), stats()]
   const { sqs } = context.latest()
   const views = tabs([
@@ -79,6 +86,7 @@ function content(context, tab) {
 
   async function refresh() {
     const now = context.latest()
+    switches.forEach((one, at) => { one.hidden = (now.state === 'paused') === (at === 0) })
     numbers.update(statistics(now))
     views.setCount('messages', now.messages_ready || null)
     views.setCount('consumers', now.consumers || null)

@@ -60,7 +60,7 @@ export function queues() {
   })
   return { title: 'Queues', description: el('span', {}, 'Every protocol sends to and receives from the same queues. ',
     el('a', { href: link('streams') }, 'Streams'), ' are listed separately.'),
-  actions: [create()], content: list.content, refresh: list.refresh }
+  actions: [linkButton('Find messages', link('queues', 'find'), { icon: 'search' }), create()], content: list.content, refresh: list.refresh }
 }
 
 /** @param {Api.Queue} queue */

@@ -20,8 +20,8 @@ export function textCondition(name, label, shape, placeholder = label) {
 }
 
 /** @param {() => void} onSearch @param {Condition[]} [more] besides text and selector */
-export function searchForm(onSearch, more = []) {
-  const all = [textCondition('text', 'Text in the body', 'search'),
+export function searchForm(onSearch, more = [], textLabel = 'Text in the body') {
+  const all = [textCondition('text', textLabel, 'search'),
     textCondition('selector', 'Selector', 'filter', "Selector, such as region = 'eu'"), ...more]
   /** @returns {Record<string, string>} */
   const typed = () => Object.fromEntries(all.map(({ name, value }) => [name, value()]).filter(([, value]) => value))

@@ -111,7 +111,7 @@ impl Checks {
             }
             let track = self.tracks.entry(placed.entry.id).or_insert_with(|| Track::new(now));
             track.observe(stats, now);
-            if track.is_suspect(stats, now)
+            if stats.ready + stats.unacked > 0
                 && !bridged.contains(&(Arc::clone(&placed.vhost), Arc::clone(name)))
             {
                 chosen.push((stats.ready + stats.unacked, placed));

@@ -18,6 +18,14 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// The same while none are waiting: it may be one long job.
 const STUCK_ALONE_AFTER: Duration = Duration::from_secs(600);
 
+/// One of several consumers may do so this long, or this many times as long as the slowest job so far.
+const HUNG_AFTER: Duration = Duration::from_secs(120);
+const HUNG_FACTOR: u32 = 3;
+
+/// Messages are in a loop after this many redeliveries in this time, if fewer have left the queue.
+const LOOP_REDELIVERIES_MIN: u64 = 10;
+const LOOP_AFTER: Duration = Duration::from_secs(60);
+
 /// Dead letters are not reported while somebody has removed one within this time.
 const HANDLED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -48,6 +56,9 @@ struct Counts {
     fetches: u64,
     unacked: u64,
     acknowledged: u64,
+    redelivered: u64,
+    /// Messages that have left the queue.
+    finished: u64,
     consumers: u32,
 }
 
@@ -59,6 +70,8 @@ impl Counts {
             fetches,
             unacked: *unacked,
             acknowledged: counters.acknowledged,
+            redelivered: counters.redelivered,
+            finished: counters.acknowledged + counters.dead_lettered + counters.dropped,
             consumers: *consumers,
         }
     }
@@ -67,6 +80,15 @@ impl Counts {
     fn settled(&self) -> u64 {
         self.deliveries.wrapping_sub(self.unacked)
     }
+}
+
+/// A period in which redeliveries outnumber the messages that leave the queue.
+#[derive(Clone, Copy, Debug)]
+struct Redelivering {
+    since: Instant,
+    /// The counters then.
+    first: Counts,
+    last_at: Instant,
 }
 
 /// What is remembered of a queue.
@@ -78,6 +100,7 @@ pub(super) struct Track {
     progress_at: Instant,
     polled_at: Option<Instant>,
     acknowledged_at: Option<Instant>,
+    redelivering: Option<Redelivering>,
     growth: Growth,
     growth_rate: Option<f64>,
     empty_takes: u64,
@@ -97,6 +120,7 @@ impl Track {
             progress_at: now,
             polled_at: None,
             acknowledged_at: None,
+            redelivering: None,
             growth: Growth::default(),
             growth_rate: None,
             empty_takes: 0,
@@ -122,6 +146,14 @@ impl Track {
         if before.is_none_or(|before| before.unacked == 0 || before.settled() != counts.settled()) {
             self.progress_at = now;
         }
+        if let Some(first) = before.filter(|before| before.redelivered < counts.redelivered) {
+            let new = Redelivering { since: now, first, last_at: now };
+            self.redelivering.get_or_insert(new).last_at = now;
+        }
+        self.redelivering.take_if(|Redelivering { first, last_at, .. }| {
+            now.duration_since(*last_at) > LOOP_AFTER / 2
+                || counts.finished + first.redelivered >= counts.redelivered + first.finished
+        });
         self.growth_rate = self.growth.of_backlog(stats.ready, now);
         self.observed_at = now;
     }
@@ -134,9 +166,17 @@ impl Track {
         is_within(self.polled_at, POLL_INTERVAL_MAX, now)
     }
 
-    /// Whether any rule could apply.
-    pub(super) fn is_suspect(&self, stats: &QueueStats, now: Instant) -> bool {
-        stats.ready > 0 || self.stuck_for(stats, now).is_some()
+    /// The redeliveries of a loop, the messages that have left meanwhile, and its duration.
+    fn redelivery_loop(&self, now: Instant) -> Option<(u64, u64, Duration)> {
+        let (Redelivering { since, first, .. }, counts) = self.redelivering.zip(self.counts)?;
+        let (redelivered, time) =
+            (counts.redelivered.saturating_sub(first.redelivered), now.duration_since(since));
+        let finished = counts.finished.saturating_sub(first.finished);
+        (redelivered >= LOOP_REDELIVERIES_MIN && time >= LOOP_AFTER).then_some((
+            redelivered,
+            finished,
+            time,
+        ))
     }
 
     /// Messages that polling consumers hold return by themselves, so only attached consumers count.
@@ -157,7 +197,10 @@ impl Track {
 }
 
 pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Option<Finding> {
-    let Backlog { stats, pollers, empty_takes, .. } = queue.backlog;
+    let Backlog { stats, pollers, empty_takes, is_paused, oldest_age } = queue.backlog;
+    if *is_paused {
+        return Some(paused(queue));
+    }
     if std::mem::replace(&mut track.empty_takes, *empty_takes) != *empty_takes {
         track.polled_at = Some(now);
     }
@@ -165,6 +208,13 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
     let is_head_stuck = track.observe_head(queue.backlog, now);
     if let Some(time) = track.stuck_for(stats, now) {
         return Some(stuck(queue, time));
+    }
+    if let Some(finding) = hung(queue) {
+        return Some(finding);
+    }
+    // Younger messages are in a retry queue's cycle, which ends.
+    if let Some(found) = track.redelivery_loop(now).filter(|_| *oldest_age >= LOOP_AFTER) {
+        return Some(redelivery_loop(queue, found));
     }
     if stats.ready == 0 {
         return None;
@@ -191,6 +241,57 @@ fn finding(
 ) -> Finding {
     let title = format!("Queue {} {what}", queue.name.1);
     Finding::new(kind, About::Queue(queue.name.clone()), title, reason, advice)
+}
+
+fn paused(queue: &Queue<'_>) -> Finding {
+    let waiting = messages(queue.backlog.stats.ready, "is", "are");
+    let reason = format!("An operator has paused its deliveries, and {waiting} waiting.");
+    finding(
+        queue,
+        Kind::QueuePaused,
+        "is paused",
+        reason,
+        "Resume it when its consumers are ready.",
+    )
+}
+
+/// The consumer that has been silent longest, if that is much longer than jobs take.
+fn hung(queue: &Queue<'_>) -> Option<Finding> {
+    let slowest = queue.consumers.iter().map(|consumer| consumer.slowest).max()?;
+    let is_hung = |consumer: &&ConsumerStatus| {
+        let blocks_others = consumer.unacked > 1 || queue.backlog.stats.ready > 0;
+        let limit = if blocks_others { HUNG_AFTER } else { STUCK_ALONE_AFTER };
+        consumer.silent_for >= Some(limit.max(slowest * HUNG_FACTOR))
+    };
+    let all = Vec::from_iter(queue.consumers.iter().filter(is_hung));
+    let worst = all.iter().max_by_key(|consumer| consumer.silent_for)?;
+    let mut reason = format!(
+        "Consumer '{}' holds {}, and has settled none for {}.",
+        worst.tag,
+        counted(worst.unacked.into(), "message"),
+        duration(worst.silent_for?)
+    );
+    if all.len() > 1 {
+        reason += &format!(" {} are in that state.", counted(all.len() as u64, "consumer"));
+    }
+    let advice = "Check that worker. Close its connection to requeue the messages, and set a \
+                  consumer timeout.";
+    Some(finding(queue, Kind::HungConsumer, "has a hung consumer", reason, advice))
+}
+
+fn redelivery_loop(
+    queue: &Queue<'_>,
+    (redelivered, finished, time): (u64, u64, Duration),
+) -> Finding {
+    let reason = format!(
+        "In {}, {} redelivered and {} processed.",
+        duration(time),
+        messages(redelivered, "was", "were"),
+        messages(finished, "was", "were")
+    );
+    let advice = "Check why the consumers fail. A delivery limit with a dead-letter queue sets \
+                  poison messages aside.";
+    finding(queue, Kind::RedeliveryLoop, "keeps redelivering messages", reason, advice)
 }
 
 fn no_consumer(queue: &Queue<'_>) -> Finding {
@@ -264,6 +365,7 @@ mod tests {
         for second in (0..=seconds).step_by(5) {
             let (now, mut backlog) = (start + Duration::from_secs(second), Backlog::default());
             change(second, &mut backlog.stats);
+            backlog.oldest_age = Duration::from_secs(second);
             track.observe(&backlog.stats, now);
             let queue = Queue { name: &name, role, backlog: &backlog, consumers: &[] };
             found = check(&queue, &mut track, now);
@@ -298,6 +400,19 @@ mod tests {
         assert_eq!(waiting(Role::Work), Some(Kind::NoConsumer));
         assert_eq!(waiting(Role::DeadLetters), Some(Kind::DeadLetters));
         assert_eq!(waiting(Role::Delay), None);
+    }
+
+    #[test]
+    fn redeliveries_are_a_loop_unless_more_messages_are_processed() {
+        let failing = |acknowledged_per_s: u64| {
+            after(70, Role::Work, |second, queue| {
+                (queue.unacked, queue.consumers) = (1, 1);
+                queue.counters.redelivered = second;
+                queue.counters.acknowledged = second * acknowledged_per_s;
+                queue.counters.delivered = 1 + second + queue.counters.acknowledged;
+            })
+        };
+        assert_eq!((failing(0), failing(2)), (Some(Kind::RedeliveryLoop), None));
     }
 
     #[test]

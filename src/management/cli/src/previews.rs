@@ -1,0 +1,108 @@
+//! Shows what a change would do, and asks before one that removes messages or protection.
+
+use clap::Args;
+use isthmus_api::previews::{PolicyEffects, QueueEffect, ValueChange};
+
+use crate::api_client::{ApiError, Reply};
+use crate::confirm::{Confirm, counted};
+use crate::table::printable;
+use crate::{Broker, ManageError, complain};
+
+/// Queues that are listed without `--dry-run`.
+const BRIEF_MAX: usize = 10;
+
+#[derive(Debug, Args)]
+pub(crate) struct Review {
+    /// Show what would happen, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+#[derive(Default)]
+pub(crate) struct Summary {
+    /// What only a dry run prints.
+    pub(crate) details: Vec<String>,
+    /// What may come as a surprise.
+    pub(crate) lines: Vec<String>,
+    /// What needs a confirmation, such as "delete 3 messages".
+    pub(crate) harms: Vec<String>,
+}
+
+fn describe(queue: &QueueEffect) -> String {
+    let mut parts =
+        Vec::from_iter(queue.skipped_because.iter().map(|why| format!("skipped: {why}")));
+    parts.extend(queue.replaced_policy.iter().map(|name| format!("loses policy '{name}'")));
+    parts.extend(queue.keys.iter().map(ValueChange::describe));
+    for (count, before, after) in [
+        (queue.discarded, "", "would be deleted"),
+        (queue.dead_lettered, "", "would be dead-lettered"),
+        (queue.at_risk, "up to ", "would expire or be replaced"),
+    ] {
+        parts.extend((count > 0).then(|| format!("{before}{} {after}", counted(count, "message"))));
+    }
+    format!("queue '{}' in vhost '{}': {}", queue.name, queue.vhost, parts.join("; "))
+}
+
+impl Summary {
+    pub(crate) fn of(effects: &PolicyEffects) -> Summary {
+        let is_surprising = |it: &&QueueEffect| {
+            it.discarded + it.dead_lettered + it.at_risk > 0
+                || it.replaced_policy.is_some()
+                || it.skipped_because.is_some()
+        };
+        let mut surprising = effects.queues.iter().filter(is_surprising);
+        let mut summary = Summary {
+            lines: surprising.by_ref().take(BRIEF_MAX).map(describe).collect(),
+            ..Summary::default()
+        };
+        summary.details.extend(surprising.map(describe));
+        let has_more = !summary.details.is_empty();
+        summary.details.extend(effects.queues.iter().filter(|it| !is_surprising(it)).map(describe));
+        if has_more {
+            let changed = counted(effects.changed, "queue");
+            summary
+                .lines
+                .push(format!("in total, {changed} change and {} are skipped", effects.skipped));
+        }
+        match (effects.discarded, effects.at_risk) {
+            (0, 0) => {}
+            (count, 0) => summary.harms.push(format!("delete {}", counted(count, "message"))),
+            (count, more) => {
+                summary.harms.push(format!("delete up to {}", counted(count + more, "message")));
+            }
+        }
+        summary
+    }
+}
+
+impl Review {
+    /// Prints a preview. Returns whether the change is to be made.
+    pub(crate) fn decide<T>(
+        &self,
+        broker: &Broker,
+        preview: Result<Reply<T>, ManageError>,
+        summarize: impl FnOnce(&T) -> Summary,
+    ) -> Result<bool, ManageError> {
+        let preview = match preview {
+            Err(error) if self.dry_run => return Err(error),
+            // An earlier release has no previews, and the change itself reports a missing vhost.
+            Err(ManageError::Api(ApiError::Refused { status: 404 | 405, .. })) => return Ok(true),
+            other => other?,
+        };
+        let Summary { mut details, mut lines, harms } = summarize(&preview);
+        if self.dry_run {
+            details.append(&mut lines);
+            details.push("nothing was changed".to_owned());
+            broker
+                .show(&preview, &Vec::from_iter(details.iter().map(|it| printable(it))).join("\n"));
+            return Ok(false);
+        }
+        lines.iter().for_each(|line| complain(&printable(line)));
+        if !harms.is_empty() {
+            self.confirm.ask(broker, &format!("Apply the change and {}", harms.join(" and ")))?;
+        }
+        Ok(true)
+    }
+}

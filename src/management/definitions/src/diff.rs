@@ -1,0 +1,184 @@
+//! Compares a document with the broker: what an import would do, and what has drifted.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::BoxFuture;
+use isthmus_api::common::Object;
+use isthmus_api::definitions::{identity, sections};
+use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview, ValueChange};
+use serde_json::{Value, json};
+
+use crate::definitions::blocking;
+use crate::preview::accepted_policy;
+use crate::{Definitions, Document, Error, Plan, RESERVED_PREFIX, unsupported};
+
+/// The sections whose values cannot contain a secret.
+const SHOWN: [&str; 8] = [
+    "vhosts",
+    "permissions",
+    "topic_permissions",
+    "policies",
+    "exchanges",
+    "queues",
+    "bindings",
+    "behaviours",
+];
+
+/// What an omitted field means. Others keep the broker's value, and are not compared.
+fn defaults(section: &str) -> Value {
+    match section {
+        "queues" => json!({ "durable": true, "auto_delete": false, "arguments": {} }),
+        "exchanges" => {
+            json!({ "durable": true, "auto_delete": false, "internal": false, "arguments": {} })
+        }
+        "bindings" => json!({ "routing_key": "", "arguments": {} }),
+        "policies" => json!({ "apply-to": "all", "priority": 0 }),
+        "permissions" => json!({ "publish": [], "subscribe": [] }),
+        _ => json!({}),
+    }
+}
+
+/// An object in the one form that can be compared; `None` if an import skips it anyway.
+fn normalized(section: &str, entry: &Value, vhost: Option<&str>) -> Option<Object> {
+    let mut object = entry.as_object()?.clone();
+    let text = |field| entry[field].as_str().unwrap_or_default();
+    let is_skipped = match section {
+        "exchanges" | "queues" => {
+            text("name").is_empty() || text("name").starts_with(RESERVED_PREFIX)
+        }
+        "bindings" => text("source").is_empty(),
+        "global_parameters" => unsupported::is_of_exported_cluster(text("name"), &entry["value"]),
+        _ => false,
+    };
+    object.extend(vhost.map(|vhost| ("vhost".to_owned(), vhost.into())));
+    for (field, default) in defaults(section).as_object()? {
+        let value = object.entry(field).or_insert(Value::Null);
+        if value.is_null() || *value == json!([]) {
+            *value = default.clone();
+        }
+    }
+    if let Some(Value::Object(arguments)) = object.get_mut("arguments") {
+        arguments.retain(|name, value| name != "x-queue-type" || value != "classic");
+    }
+    if let Some(Value::Object(attributes)) = object.get_mut("attributes") {
+        attributes.retain(|name, _| !name.ends_with("Timestamp"));
+    }
+    if let Some(tags) = object.get_mut("tags").filter(|_| matches!(section, "users" | "vhosts")) {
+        let mut list: Vec<&str> = match &*tags {
+            Value::String(text) => {
+                text.split(',').map(str::trim).filter(|it| !it.is_empty()).collect()
+            }
+            other => other.as_array()?.iter().filter_map(Value::as_str).collect(),
+        };
+        list.sort_unstable();
+        *tags = json!(list);
+    }
+    (!is_skipped).then_some(object)
+}
+
+fn by_identity(
+    document: &Document,
+    section: &str,
+    vhost: Option<&str>,
+) -> BTreeMap<String, (Object, Object)> {
+    let keyed = |entry: &Value| {
+        let object = normalized(section, entry, vhost)?;
+        let mut id = identity(section, &Value::Object(object.clone()));
+        if section == "bindings" && object["arguments"] != json!({}) {
+            id.insert("arguments".to_owned(), object["arguments"].clone());
+        }
+        Some((json!(id).to_string(), (id, object)))
+    };
+    document.section(section).iter().filter_map(keyed).collect()
+}
+
+fn changed_values(section: &str, mut old: Object, mut new: Object) -> Vec<ValueChange> {
+    // The broker replaces a hash of another algorithm at the next login.
+    if old.get("hashing_algorithm") != new.get("hashing_algorithm") {
+        new.retain(|field, _| field != "password_hash" && field != "hashing_algorithm");
+    }
+    old.retain(|field, _| new.contains_key(field));
+    new.retain(|field, _| old.contains_key(field));
+    let is_limit = |name| new.get("component").is_some_and(|component| component == name);
+    let is_shown =
+        SHOWN.contains(&section) || is_limit("operator_policy") || is_limit("vhost-limits");
+    let shown =
+        |change: ValueChange| match is_shown || (section, &*change.field) == ("users", "tags") {
+            true => change,
+            false => change.hidden(),
+        };
+    ValueChange::between(&old, &new).into_iter().map(shown).collect()
+}
+
+/// Only the sections that the document has are compared.
+fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> Vec<Difference> {
+    let mut all = Vec::new();
+    for section in sections().filter(|section| document.0.contains_key(*section)) {
+        // An export has only the disabled flags.
+        let is_absent =
+            |new: &Object| section == "behaviours" && new.get("enabled") == Some(&json!(true));
+        let mut existing = by_identity(export, section, vhost);
+        let mut add = |kind, object, values| {
+            all.push(Difference { kind, section: section.to_owned(), object, values });
+        };
+        for (key, (id, new)) in by_identity(document, section, vhost) {
+            let Some((_, old)) = existing.remove(&key) else {
+                if !is_absent(&new) {
+                    add(DifferenceKind::Missing, id, Vec::new());
+                }
+                continue;
+            };
+            match changed_values(section, old, new) {
+                values if values.is_empty() => {}
+                values if matches!(section, "queues" | "exchanges") => {
+                    add(DifferenceKind::Conflict, id, values);
+                }
+                values => add(DifferenceKind::Changed, id, values),
+            }
+        }
+        existing.into_values().for_each(|(id, _)| add(DifferenceKind::Extra, id, Vec::new()));
+    }
+    all
+}
+
+impl Definitions {
+    /// What importing `document` would do, into `vhost` if that is given. It changes nothing.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads.
+    pub fn preview_import(
+        &self,
+        document: Document,
+        vhost: Option<String>,
+    ) -> BoxFuture<'_, Result<ImportPreview, Error>> {
+        Box::pin(async move {
+            let original = document.0.get("original_vhost_name").and_then(Value::as_str);
+            let only = vhost.clone().or(original.map(str::to_owned));
+            let export = match &only {
+                Some(vhost) => self.export_vhost(vhost).await?,
+                None => self.export("").await?,
+            };
+            let comparing = blocking(move || {
+                let differences = differences(&document, &export, only.as_deref());
+                (differences, document.unknown_fields(), document)
+            });
+            let (differences, unknown_fields, document) = comparing.await?;
+            let Plan { settings, mut left_out, disables, guard, .. } =
+                self.plan(document, vhost).await?;
+            drop(guard);
+            let checking = blocking(move || {
+                let jobs = settings.into_iter().flatten();
+                let policies = jobs.filter_map(|job| accepted_policy(job, &mut left_out)).collect();
+                (policies, left_out)
+            });
+            let (policies, left_out) = checking.await?;
+            Ok(ImportPreview {
+                differences,
+                left_out,
+                unknown_fields,
+                disabled_behaviours: disables.iter().map(|flag| flag.name().to_owned()).collect(),
+                effects: self.policy_effects(policies).await?,
+            })
+        })
+    }
+}

@@ -1,0 +1,194 @@
+//! What changed policies do to the existing queues. The core decides which policy applies and what it
+//! discards, so a preview cannot differ from the change.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use isthmus_api::common::Object;
+use isthmus_api::previews::{PolicyEffects, QueueEffect, ValueChange};
+use isthmus_broker::{Effective, Policies, Policy, Settings, Topology};
+use isthmus_model::{QueueDef, QueueId, SettingKey, SettingKind, Table, Value, json as convert};
+
+use crate::definitions::blocking;
+use crate::export::SLICE;
+use crate::{Definitions, Error};
+
+/// A policy or an operator policy, and its new value; `None` deletes it.
+pub type PolicyChange = (SettingKey, Option<Arc<Table>>);
+
+const LISTED_MAX: usize = 100;
+
+/// A pattern that backtracks can take a millisecond for each name.
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// What the policies of an object say together. Of two numbers, the smaller applies.
+pub fn effective_definition(settings: &Settings, vhost: &str, policies: &Effective) -> Object {
+    joined(&|key| settings.get(key), vhost, policies)
+}
+
+fn joined<'t>(
+    table_of: &dyn Fn(&SettingKey) -> Option<&'t Arc<Table>>,
+    vhost: &str,
+    policies: &Effective,
+) -> Object {
+    let (policy, operator) = policies.names();
+    let named = [(SettingKind::Policy, policy), (SettingKind::OperatorPolicy, operator)];
+    let mut joined = Object::new();
+    for (kind, name) in named {
+        let Some(name) = name else { continue };
+        let table = table_of(&SettingKey::of_vhost(kind, vhost, &name));
+        let Some(Value::Map(definition)) = table.and_then(|t| t.get("definition")) else {
+            continue;
+        };
+        let keeps_messages =
+            kind == SettingKind::OperatorPolicy && policies.operator_keeps_messages;
+        for (key, value) in &definition.0 {
+            if keeps_messages
+                && matches!(&**key, "message-ttl" | "expires" | "delivery-limit" | "overflow")
+            {
+                continue;
+            }
+            let value = convert::json(value);
+            let is_weaker = joined.get(key).is_some_and(
+                |other| matches!((other.as_f64(), value.as_f64()), (Some(a), Some(b)) if a <= b),
+            );
+            if !is_weaker {
+                joined.insert(key.clone(), value);
+            }
+        }
+    }
+    joined
+}
+
+/// A queue that a change concerns, with its policies before and afterwards.
+struct Concerned {
+    id: QueueId,
+    policies: [Effective; 2],
+    effect: QueueEffect,
+}
+
+/// Why a changed `policy` does not apply to a queue that it names, although no other one overrides it.
+fn why_skipped(key: &SettingKey, policy: &Policy, def: &QueueDef) -> String {
+    let name = &key.name;
+    match policy.unsupported_key(def) {
+        Some("delivery-limit") => format!(
+            "policy '{name}' has delivery-limit, which applies to classic queues only if apply-to \
+             is classic_queues"
+        ),
+        Some(key) => format!("policy '{name}' has {key}, which its queue type does not support"),
+        None if def.is_stream() => format!("policy '{name}' has a key that streams do not support"),
+        None => format!("policy '{name}' skips internal queues and its own dead-letter queues"),
+    }
+}
+
+fn concerned(
+    (topology, settings, before): (&Topology, &Settings, &Policies),
+    mut changes: BTreeMap<SettingKey, Option<Arc<Table>>>,
+) -> Result<Vec<Concerned>, Error> {
+    let deadline = Instant::now() + TIME_MAX;
+    changes.retain(|key, table| settings.get(key) != table.as_ref());
+    let (mut after, mut new) = (before.clone(), Vec::new());
+    for (key, table) in &changes {
+        after.set(key, table.as_ref());
+        if let Some(policy) = table.as_ref().and_then(|it| Policy::parse(key.kind, it).ok()) {
+            let mut alone = before.emptied();
+            alone.set(key, table.as_ref());
+            new.push((key, policy, alone));
+        }
+    }
+    let table_after = |key: &SettingKey| changes.get(key).map_or(settings.get(key), Option::as_ref);
+    let mut all = Vec::new();
+    for vhost in BTreeSet::from_iter(changes.keys().map(|key| &key.vhost)) {
+        for queue in topology.queues(vhost).unwrap_or_default() {
+            if Instant::now() > deadline {
+                let why = "matching the patterns against all names takes too long; patterns \
+                           without look-around and back-references are faster";
+                return Err(Error::Invalid(why.to_owned()));
+            }
+            let def = &*queue.def;
+            let policies = [before, &after].map(|all| all.of_queue(vhost, def));
+            let skipping = new.iter().find(|(key, policy, alone)| {
+                key.vhost == *vhost
+                    && policy.names_queue(def)
+                    && !alone.of_queue(vhost, def).are_any()
+            });
+            let keys = ValueChange::between(
+                &effective_definition(settings, vhost, &policies[0]),
+                &joined(&table_after, vhost, &policies[1]),
+            );
+            if keys.is_empty() && skipping.is_none() {
+                continue;
+            }
+            let [old, new] = policies.each_ref().map(Effective::names);
+            let replaced = [(old.0, new.0), (old.1, new.1)].into_iter();
+            let mut replaced = replaced.filter(|(old, new)| old != new).filter_map(|it| it.0);
+            let effect = QueueEffect {
+                vhost: vhost.to_string(),
+                name: def.name.to_string(),
+                replaced_policy: replaced.next().map(|name| name.to_string()),
+                keys,
+                skipped_because: skipping.map(|(key, policy, _)| why_skipped(key, policy, def)),
+                ..QueueEffect::default()
+            };
+            all.push(Concerned { id: queue.id, policies, effect });
+        }
+    }
+    Ok(all)
+}
+
+impl Definitions {
+    /// What `changes` would do now. Invalid policies count as deleted, so check them first.
+    ///
+    /// # Errors
+    /// If it takes too long, or the broker stops or no longer leads.
+    pub fn policy_effects(
+        &self,
+        changes: Vec<PolicyChange>,
+    ) -> BoxFuture<'_, Result<PolicyEffects, Error>> {
+        Box::pin(async move {
+            let (topology, settings) = self.snapshot().await?;
+            let policies = self.inspect(|leader| leader.dispatcher().policies().clone()).await?;
+            let changes = changes.into_iter().collect();
+            let finding = move || concerned((&topology, &settings, &policies), changes);
+            let (mut rest, mut queues) = (blocking(finding).await??, Vec::new());
+            while !rest.is_empty() {
+                let slice = rest.split_off(rest.len().saturating_sub(SLICE));
+                let measured = self.inspect(move |leader| {
+                    let measure = |Concerned { id, policies: [old, new], mut effect }| {
+                        let impact =
+                            leader.dispatcher().policy_impact(leader.ledger(), id, (&old, &new));
+                        match impact.dead_letters {
+                            _ if effect.keys.is_empty() => {}
+                            true => effect.dead_lettered = impact.over_limit,
+                            false => effect.discarded = impact.over_limit,
+                        }
+                        QueueEffect { at_risk: impact.at_risk, ..effect }
+                    };
+                    Vec::from_iter(slice.into_iter().map(measure))
+                });
+                queues.append(&mut measured.await?);
+            }
+            blocking(move || summed(queues)).await
+        })
+    }
+}
+
+fn summed(mut queues: Vec<QueueEffect>) -> PolicyEffects {
+    let mut effects = PolicyEffects::default();
+    for queue in &queues {
+        effects.changed += u64::from(!queue.keys.is_empty());
+        effects.skipped += u64::from(queue.skipped_because.is_some());
+        effects.discarded += queue.discarded;
+        effects.at_risk += queue.at_risk;
+    }
+    let rank = |it: &QueueEffect| {
+        let is_surprising = it.replaced_policy.is_some() || it.skipped_because.is_some();
+        Reverse((it.discarded, it.at_risk, it.dead_lettered, is_surprising))
+    };
+    queues.sort_unstable_by(|a, b| (rank(a), &a.vhost, &a.name).cmp(&(rank(b), &b.vhost, &b.name)));
+    queues.truncate(LISTED_MAX);
+    PolicyEffects { queues, ..effects }
+}

@@ -1,0 +1,41 @@
+//! Finds fields that an import ignores, which are usually typing errors.
+
+use crate::left_out::CORRECT;
+use crate::{Document, LeftOut, LeftOutCode};
+
+/// What Isthmus and RabbitMQ export or read. Policies and the AWS sections check their own fields.
+const FIELDS: [(&str, &str); 10] = [
+    (
+        "vhosts",
+        "name description tags default_queue_type metadata limits tracing protected_from_deletion",
+    ),
+    ("users", "name password password_hash hashing_algorithm tags loopback_only limits"),
+    ("permissions", "user vhost configure write read publish subscribe topic_exchange"),
+    ("topic_permissions", "user vhost exchange write read"),
+    ("parameters", "vhost component name value"),
+    ("global_parameters", "name value"),
+    ("behaviours", "name enabled"),
+    ("exchanges", "vhost name type durable auto_delete internal arguments"),
+    ("queues", "vhost name type durable auto_delete exclusive arguments attributes"),
+    ("bindings", "vhost source destination destination_type routing_key arguments properties_key"),
+];
+
+impl Document {
+    /// The fields of its objects that have no meaning.
+    pub fn unknown_fields(&self) -> Vec<LeftOut> {
+        let mut found = Vec::new();
+        for (section, known) in FIELDS {
+            for entry in self.section(section) {
+                let fields = entry.as_object().into_iter().flat_map(|fields| fields.keys());
+                for field in fields.filter(|field| known.split(' ').all(|it| it != *field)) {
+                    let reason =
+                        format!("unknown field; the fields are {}", known.replace(' ', ", "));
+                    let report =
+                        LeftOut::new(section, entry, LeftOutCode::Invalid, reason, CORRECT);
+                    found.push(report.field(field.as_str()));
+                }
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,126 @@
+"""Previews of policies, moves and imports agree with what then happens."""
+
+import json
+from pathlib import Path
+
+import pika
+import pytest
+
+from broker import Broker
+from encrypted import connect
+from helpers import eventually
+from test_cli import Cli
+from test_mqtt import api
+
+
+@pytest.fixture
+def cli(isthmus: Broker, tmp_path: Path) -> Cli:
+    return Cli(isthmus, tmp_path)
+
+
+def fill(broker: Broker, queue: str, count: int, **headers: str) -> None:
+    api(broker, "PUT", f"queues/%2F/{queue}", {"durable": True})
+    with connect(broker) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        properties = pika.BasicProperties(delivery_mode=2, headers=headers)
+        for number in range(count):
+            channel.basic_publish("", queue, b"%04d" % number, properties)
+
+
+def ready(cli: Cli, queue: str) -> int:
+    return cli.json(f"queues show {queue}")["messages_ready"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "left", "field"),
+    [
+        ("max-length=10", 10, "discarded"),
+        ("max-length-bytes=100", 25, "discarded"),
+        ("max-length=10 overflow=reject-publish", 50, "discarded"),
+        ("max-length=10 dead-letter-queue=DLQ.{queue}", 10, "dead_lettered"),
+        ("last-value-key=key", 1, "at_risk"),
+    ],
+)
+def test_a_policy_removes_what_its_preview_says(isthmus, cli, name, keys, left, field) -> None:
+    fill(isthmus, name, 50, key="same")
+    create = f"policies create {name} ^{name}$ {keys}"
+    (queue,) = cli.json(f"{create} --dry-run")["effects"]["queues"]
+    assert (queue["name"], queue[field], ready(cli, name)) == (name, 50 - left, 50)
+    code, screen = cli.on_terminal(create, "n")
+    if left < 50 and field != "dead_lettered":
+        assert code == 1 and f"{50 - left} messages at" in screen and ready(cli, name) == 50
+    cli(create)
+    eventually(lambda: ready(cli, name) == left)
+    cli(f"policies delete {name}")
+
+
+def test_skipped_queues_and_replaced_policies_are_named(isthmus, cli, name) -> None:
+    fill(isthmus, name, 3)
+    limit = f"policies create {name} ^{name}$ delivery-limit=2"
+    said = cli(f"{limit} --dry-run")
+    assert "apply-to is classic_queues" in said and "would apply to 0 queues" in said
+    cli(f"{limit} --apply-to classic_queues --priority 1")
+    assert cli.json(f"queues show {name}")["delivery_limit"] == 2
+    other = f"policies create {name}-2 ^{name}$ max-length=1"
+    said = cli(f"{other} --priority 2 --dry-run")
+    assert f"loses policy '{name}'" in said and "delivery-limit: 2 -> not set" in said
+    assert f"keeps policy '{name}'" in cli(f"{other} --dry-run")
+    cli(other)
+    assert "2 messages would be deleted" in cli(f"policies delete {name} --dry-run")
+    assert ready(cli, name) == 3
+
+
+@pytest.mark.parametrize(("keys", "moved"), [("max-length=20", 10), ("last-value-key=key", 0)])
+def test_a_move_destroys_nothing(isthmus, cli, name, keys, moved) -> None:
+    cli(f"policies create {name} ^{name}$ {keys}")
+    kept = moved or 1
+    fill(isthmus, name, kept, key="same")
+    fill(isthmus, f"{name}.errors", 60, key="same")
+    move = f"queues move {name}.errors --to {name}"
+    if moved:
+        assert "would move 10 messages" in cli(f"{move} --dry-run")
+    assert ("is full" if moved else "last-value key") in cli(move, code=1)
+    assert (ready(cli, name), ready(cli, f"{name}.errors")) == (kept + moved, 60 - moved)
+
+
+def test_an_import_is_compared_and_previewed(own_isthmus: Broker, tmp_path: Path) -> None:
+    cli, file = Cli(own_isthmus, tmp_path), tmp_path / "file.json"
+    fill(own_isthmus, "orders", 50)
+    cli("policies create limits ^orders$ max-length=10 overflow=reject-publish")
+    cli("users create app")
+    cli("definitions export file.json")
+    assert cli("definitions diff file.json") == "no differences\n"
+    document = json.loads(file.read_text())
+
+    def save(**sections: object) -> None:
+        file.write_text(json.dumps(document | sections))
+
+    def policy(**definition: object) -> list[object]:
+        return [document["policies"][0] | {"definition": {"max-length": 10} | definition}]
+
+    for typo in {"overflow": "reject_publish"}, {"overfow": "reject-publish"}:
+        save(policies=policy(**typo))
+        assert "left out: policies" in cli("definitions import file.json --dry-run")
+        cli("definitions import file.json --strict", code=1)
+        assert cli.json("policies show limits")["definition"]["overflow"] == "reject-publish"
+
+    save(queues=[{"vhost": "/", "name": "new", "argumnets": {}}])
+    assert "argumnets" in cli("definitions import file.json --strict", code=1)
+    cli("queues show new", code=1)
+
+    queues = [{"vhost": "/", "name": "orders", "arguments": {"x-max-length": 5}}]
+    users = [user | {"password_hash": "c2VjcmV0"} for user in document["users"] if user["name"] == "app"]
+    flags = [{"name": "typed-selectors", "enabled": False}]
+    save(policies=policy(), queues=queues, users=users, behaviours=flags)
+    cli("definitions diff file.json", code=1)
+    preview = cli.json("definitions import file.json --dry-run")
+    kinds = {(one["section"], one["kind"]) for one in preview["differences"]}
+    assert kinds >= {("policies", "changed"), ("queues", "conflict"), ("users", "extra")}
+    assert "c2VjcmV0" not in json.dumps(preview) and preview["effects"]["discarded"] == 40
+    code, screen = cli.on_terminal(f"definitions import {file}", "n")
+    assert code == 1 and "delete 40 messages and disable the behaviour flag typed-selectors" in screen
+    assert ready(cli, "orders") == 50
+    cli("definitions import file.json")
+    eventually(lambda: ready(cli, "orders") == 10)
+    assert "typed-selectors" in cli("audit-log show " + str(cli.json("audit-log list --filter disabled")[0]["id"]))
