@@ -132,7 +132,7 @@ def test_a_message_is_found_in_every_state(isthmus, cli, name) -> None:
             after = page["next"]
         assert len(steps) == len(set(steps)) == 8
 
-        cli(f"users create {name} --tags management,message-browser")
+        cli(f"users create {name} --tags management")
         cli(f"permissions create {name} --read ^{name}.held$")
         own = json.loads(cli(f"--json {find} --user {name}", ISTHMUS_PASSWORD="hush-hush"))
         assert [one["queue"] for one in own["matches"]] == [f"{name}.held"] and own["queues_skipped"] == 5
