@@ -83,6 +83,8 @@ test('task: limit streams with a policy', async () => {
   await s.dialog.getByLabel('Apply to').selectOption('streams')
   assert.equal(await s.dialog.getByLabel('Message TTL', { exact: true }).count(), 0)
   await type('Maximum age', '0.5')
+  await press('Create policy', s.dialog)
+  await see('again to confirm')
   await submit('Create policy')
   await see('Maximum age: 12 h')
   assert.equal((await s.api('GET', 'streams/%2F/events')).max_age_seconds, 43_200)
