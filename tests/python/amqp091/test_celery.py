@@ -41,10 +41,12 @@ class Celery:
     def start_worker(self):
         """A worker of one process, ready to take tasks."""
         log_path = self.directory / f"worker-{len(self.workers)}.log"
+        # A worker's control queue is exclusive, and a killed worker's can outlast it for a moment.
+        name = f"{self.environment['CELERY_QUEUE']}-{len(self.workers)}"
         with log_path.open("wb") as log:
             worker = subprocess.Popen(
                 [sys.executable, "-m", "celery", "-A", "celery_tasks", "worker", "--pool=solo",
-                 "--loglevel=INFO", f"--hostname=worker-{len(self.workers)}@%h"],
+                 "--loglevel=INFO", f"--hostname={name}@%h"],
                 cwd=HERE, env=os.environ | self.environment | {"PYTHONPATH": str(HERE)},
                 stdout=log, stderr=subprocess.STDOUT)
         self.workers.append(worker)

@@ -90,7 +90,14 @@ def test_idle_amqp_connections(own_isthmus):
     check_connections(own_isthmus, connect, 2000, AMQP_BYTES_MAX)
 
 
-def test_idle_durable_queues(own_isthmus):
+@pytest.fixture
+def small_audit_log(tmp_path):
+    """The entries of the declarations are no cost of the queues."""
+    with Broker(tmp_path / "data", {"audit_log.bytes_max": "1 MiB"}) as broker:
+        yield broker
+
+
+def test_idle_durable_queues(small_audit_log):
     def declare(connection, numbers):
         # Together, for the sake of time: each waits for the disk.
         names = [f"idle-queue-{number:06}" for number in numbers]
@@ -99,12 +106,12 @@ def test_idle_durable_queues(own_isthmus):
             connection.expect(QUEUE_DECLARE_OK)
 
     count, at_once = 50_000, 500
-    with Connection(own_isthmus.amqp).login().open_channel() as connection:
+    with Connection(small_audit_log.amqp).login().open_channel() as connection:
         declare(connection, range(FIRST))
-        before_kib = settled_kib(own_isthmus)
+        before_kib = settled_kib(small_audit_log)
         for first in range(FIRST, FIRST + count, at_once):
             declare(connection, range(first, first + at_once))
-        assert_bytes_each(own_isthmus, before_kib, count, QUEUE_BYTES_MAX)
+        assert_bytes_each(small_audit_log, before_kib, count, QUEUE_BYTES_MAX)
 
 
 def test_an_idle_broker_gives_freed_memory_back(own_isthmus):

@@ -279,6 +279,14 @@ def arguments_of_other_types(at: Moment) -> bool:
 
 
 @divergence
+def classic_limit_policy(at: Moment) -> bool:
+    policies = at.did(do="policy", apply_to="classic_queues")
+    return any("delivery-limit" in policy["definition"] for policy in policies) and bool(
+        at.queues(CLASSIC, "delivery-limit")
+    )
+
+
+@divergence
 def quorum_restrictions(at: Moment) -> bool:
     if at.does(do="delete_queue"):
         return at.theirs["result"] == "connection 540"
