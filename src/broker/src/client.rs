@@ -327,17 +327,17 @@ impl Client {
         self.attach(queue, how, credit, true).await
     }
 
-    /// Browses as [`Client::look`] does, including unacknowledged, leased and delayed messages.
+    /// Browses as [`Client::look`] does, including unacknowledged, leased and delayed messages. It
+    /// advances only during [`Consumer::search_next`].
     ///
     /// # Errors
     /// What the broker refuses.
     pub async fn search(
         &self,
         queue: &str,
-        max: u32,
         filter: SharedFilter,
     ) -> Result<Consumer, CommandError> {
-        let credit = Credit::Explicit { credit: max, drain: true, deadline: Time(0) };
+        let credit = Credit::Explicit { credit: 0, drain: false, deadline: Time(0) };
         let mut how =
             Consume { mode: AttachMode::Browse, filter: Some(filter), ..Consume::default() };
         how.arguments.0.push((isthmus_core::SEARCHES.to_owned(), isthmus_model::Value::Bool(true)));

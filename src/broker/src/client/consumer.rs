@@ -93,6 +93,19 @@ impl Consumer {
         Ok(self.session.read(|inbox| inbox.read(self.id)))
     }
 
+    /// Continues a [`Client::search`](super::Client::search) up to the next message that its filter
+    /// wants; `None` at the end of the queue.
+    ///
+    /// # Errors
+    /// If it cannot go on.
+    pub async fn search_next(&mut self) -> Result<Option<Message>, ConsumerEnd> {
+        self.session.grant_one(self.id);
+        let message = self.next_if_any().await?;
+        // The end of this credit must not be taken for the end of the next.
+        self.ready().await?;
+        Ok(message)
+    }
+
     /// Waits until there are messages, and takes `max` of them at the most. Nothing is lost if this
     /// is given up.
     ///

@@ -322,6 +322,12 @@ impl Inbox {
         Poll::Pending
     }
 
+    pub(super) fn renew_credit(&mut self, id: ConsumerId) {
+        if let Some(mail) = self.mail(id) {
+            mail.is_drained = false;
+        }
+    }
+
     /// The next message that has come for a consumer.
     pub(super) fn read(&mut self, id: ConsumerId) -> Option<Message> {
         let mail = self.mail(id)?;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::join_all;
 use isthmus_contract::{CloseReason, Command, Event};
-use isthmus_model::{Batch, CommandError, ConsumerId, Reply, SessionId, Token};
+use isthmus_model::{Batch, CommandError, ConsumerId, Credit, Reply, SessionId, Time, Token};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -428,6 +428,13 @@ impl ClientSession {
             self.common.driver.submit(Input::Written { session: self.id, bytes });
         }
         messages
+    }
+
+    /// Gives a drained consumer credit for one more message, if there is one.
+    pub(super) fn grant_one(&self, consumer: ConsumerId) {
+        self.inbox.lock().renew_credit(consumer);
+        let credit = Credit::Explicit { credit: 1, drain: true, deadline: Time(0) };
+        self.common.driver.submit(self.commands(vec![Command::Credit { consumer, credit }]));
     }
 
     pub(super) fn forget_consumer(&self, id: ConsumerId) {

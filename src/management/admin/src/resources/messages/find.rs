@@ -122,9 +122,9 @@ impl Finder<'_> {
     ) -> Result<Option<Place>, ApiError> {
         let (broker, room) = (self.api.broker()?, self.limit - self.page.matches.len());
         let everywhere = std::iter::once(0..u64::MAX).collect();
-        let search = Arc::new(Search::new(Arc::clone(&self.conditions), from, everywhere));
+        let search = Arc::new(Search::new(Arc::clone(&self.conditions), from, everywhere).paced());
         let filter = SharedFilter(Arc::<Search>::clone(&search));
-        let mut found = match client.search(&queue.def.name, room as u32, filter).await {
+        let mut found = match client.search(&queue.def.name, filter).await {
             Ok(found) => found,
             Err(CommandError::NotFound(_)) => return Ok(None),
             Err(CommandError::Refused(_) | CommandError::Locked(_)) => {
@@ -134,8 +134,8 @@ impl Finder<'_> {
             Err(error) => return Err(error.into()),
         };
         let mut messages = Vec::new();
-        loop {
-            match found.next_if_any().await.map_err(CommandError::from) {
+        while messages.len() < room {
+            match search.next_match(&mut found).await.map_err(CommandError::from) {
                 Ok(Some(message)) => {
                     messages.push(shown(&message, broker.encodings(), self.truncate))
                 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use isthmus_broker::Message;
+use isthmus_broker::{Consumer, ConsumerEnd, Message};
 use isthmus_model::{Candidate, Encodings, Filter, FilterContext, Sequence};
 use isthmus_selector::{Selected, Selector};
 use regex::bytes::{Regex, RegexBuilder};
@@ -24,6 +24,10 @@ pub(crate) const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// After so many messages a search is asked again whether it goes on.
 const STRETCH: u64 = 1000;
+
+/// A paced search pauses after this many looks. Otherwise it would occupy the engine and two cores.
+const STEP_LOOKS: u64 = 400;
+const STEP_PAUSE: Duration = Duration::from_millis(1);
 
 /// Bytes of a body that are searched for text in about the time of one look.
 const SEARCHED_BYTES: u64 = 1024;
@@ -43,6 +47,8 @@ const END: Range<Sequence> = Sequence::MAX..Sequence::MAX;
 pub(crate) struct Conditions {
     selected: Option<Selected>,
     text: Option<Regex>,
+    /// The text's bytes if it is a UUID. SQS, SNS and AMQP 1.0 store message IDs in that form.
+    uuid: Option<[u8; 16]>,
     /// Whether the text may also be in the properties, the headers or the routing key.
     pub(super) is_text_anywhere: bool,
 }
@@ -68,6 +74,9 @@ impl Conditions {
             let why = format!("text: it has more than {TEXT_BYTES_MAX} bytes");
             return Err(ApiError::Invalid(why));
         }
+        let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+        let uuid = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| is_uuid);
+        let uuid = uuid.map(u128::to_be_bytes);
         let text = if text.is_empty() {
             None
         } else {
@@ -75,7 +84,7 @@ impl Conditions {
             let pattern = pattern.case_insensitive(true).build();
             Some(pattern.map_err(|error| ApiError::Invalid(format!("text: {error}")))?)
         };
-        Ok(Conditions { selected, text, is_text_anywhere: false })
+        Ok(Conditions { selected, text, uuid, is_text_anywhere: false })
     }
 
     /// Whether every message will do.
@@ -111,10 +120,13 @@ impl Conditions {
 
     fn hold_for(&self, candidate: &Candidate<'_>) -> bool {
         let Candidate { batch, record, .. } = *candidate;
+        let has_id =
+            |id: [u8; 16]| memchr::memmem::find(searched(batch.head(record)), &id).is_some();
         let has_text = |text: &Regex| {
             text.is_match(searched(batch.body(record)))
                 || self.is_text_anywhere
                     && (text.is_match(searched(batch.head(record)))
+                        || self.uuid.is_some_and(has_id)
                         || text.is_match(batch.routing_key(record).as_bytes()))
         };
         self.selected.as_ref().is_none_or(|selected| selected.wants(candidate))
@@ -185,6 +197,10 @@ pub(super) struct Search {
     priority: AtomicU8,
     has_priorities: AtomicBool,
     stopped: OnceLock<Place>,
+    /// The looks since the last pause, if it is paced.
+    step_looks: Option<AtomicU64>,
+    /// Whether the last message was wanted only to end a step.
+    is_step_over: AtomicBool,
 }
 
 impl Search {
@@ -204,7 +220,38 @@ impl Search {
             priority: AtomicU8::new(0),
             has_priorities: has_priorities.into(),
             stopped: OnceLock::new(),
+            step_looks: None,
+            is_step_over: AtomicBool::new(false),
         }
+    }
+
+    /// Makes it pause between steps. Its matches must be read with [`Search::next_match`].
+    pub(super) fn paced(self) -> Search {
+        Search { step_looks: Some(AtomicU64::new(0)), ..self }
+    }
+
+    pub(super) async fn next_match(
+        &self,
+        consumer: &mut Consumer,
+    ) -> Result<Option<Message>, ConsumerEnd> {
+        while let Some(message) = consumer.search_next().await? {
+            if !self.is_step_over.swap(false, Ordering::Relaxed) {
+                return Ok(Some(message));
+            }
+            tokio::time::sleep(STEP_PAUSE).await;
+        }
+        Ok(None)
+    }
+
+    /// Counts a message that does not match. Taking it uses up the credit, which stops the scan.
+    fn ends_step(&self, candidate: &Candidate<'_>) -> bool {
+        let Some(looks) = &self.step_looks else { return false };
+        let is_over = looks.fetch_add(self.looks(candidate), Ordering::Relaxed) >= STEP_LOOKS;
+        if is_over {
+            looks.store(0, Ordering::Relaxed);
+            self.is_step_over.store(true, Ordering::Relaxed);
+        }
+        is_over
     }
 
     /// How many messages it has looked at.
@@ -238,11 +285,11 @@ impl Search {
 impl Filter for Search {
     fn wants(&self, candidate: &Candidate<'_>) -> bool {
         self.looked_at.fetch_add(1, Ordering::Relaxed);
-        self.conditions.hold_for(candidate)
+        self.conditions.hold_for(candidate) || self.ends_step(candidate)
     }
 
     fn looks(&self, candidate: &Candidate<'_>) -> u64 {
-        let Conditions { selected, text, is_text_anywhere } = &*self.conditions;
+        let Conditions { selected, text, is_text_anywhere, .. } = &*self.conditions;
         let head_bytes = if *is_text_anywhere { u64::from(candidate.record.head.len) } else { 0 };
         let body_bytes = u64::from(candidate.record.body.len).min(SEARCHED_BYTES_MAX as u64);
         let searched = if text.is_some() { (head_bytes + body_bytes) / SEARCHED_BYTES } else { 0 };
