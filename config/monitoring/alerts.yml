@@ -498,6 +498,20 @@ groups:
         annotations:
           summary: "Queue metrics are missing in CloudWatch"
           description: *details
+      - alert: IsthmusBackupFailing
+        expr: isthmus_findings{kind=~"backup_overdue|backup_failing", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "A scheduled backup has failed or is overdue"
+          description: *details
+      - alert: IsthmusAlertTopicFailing
+        expr: isthmus_findings{kind="alerts_failing", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Findings cannot be published to the alert topic"
+          description: *details
       - alert: IsthmusAuditLogIncomplete
         expr: increase(isthmus_audit_log_dropped_total[15m]) > 0
         labels:

@@ -114,7 +114,7 @@ pub use isthmus_core::{
 };
 pub use isthmus_core::{
     ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, PolicyImpact,
-    Receivers, RetainedUsage, Room, ShareOptions, Whereabouts, YIELDING_CONSUMER,
+    Receivers, RetainedUsage, Room, ShareOptions, TrashItem, Whereabouts, YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;

@@ -170,6 +170,17 @@ pub enum Fact {
         /// What the broker writes beside it from now on.
         annotations: Arc<Annotations>,
     },
+    /// Messages were moved to the trash, with their sequences and without their failed deliveries.
+    Trash {
+        /// The queue that they were in.
+        queue: QueueId,
+        /// The first sequence.
+        first: Sequence,
+        /// How many; those that are gone already do not matter.
+        len: u64,
+        /// The queue that keeps them. If that is gone, they are deleted.
+        to: QueueId,
+    },
     /// A queue's numbers, in a checkpoint.
     QueueState {
         /// Which queue.

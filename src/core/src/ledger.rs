@@ -16,6 +16,7 @@ mod streams;
 mod table;
 #[cfg(test)]
 mod tests;
+mod trash;
 mod write_out;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -329,6 +330,7 @@ impl Ledger {
                 let at = self.time;
                 self.apply_move(*queue, *sequence, to, (annotations, at, 0));
             }
+            Fact::Trash { queue, first, len, to } => self.move_to_trash(*queue, *first, *len, *to),
             Fact::QueueState { id, next, redelivered_below } => {
                 self.change(*id, |queue| {
                     queue.next = *next;

@@ -48,7 +48,7 @@ pub use dispatcher::{
     Links, MemoryLevel, Named, Output, PAUSED, PolicyImpact, Promotion, ProtocolCounters,
     QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus, QueueTotals, ReaderStatus,
     Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES, SPACE_REPORT_DELAY, ShareOptions,
-    SilentSubscription, Stop, StreamStatus, TopicCounters, Warning, Watch, Whereabouts,
+    SilentSubscription, Stop, StreamStatus, TopicCounters, TrashItem, Warning, Watch, Whereabouts,
     YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};

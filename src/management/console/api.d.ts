@@ -23,6 +23,7 @@ export type AccessKind =
   | 'manage_vhost'
 /** `return` sends dead letters back to the queues, bridges or subscriptions that they came from. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
+export type FindingSeverity = 'urgent' | 'warning' | 'note'
 export type Attention = 'polling' | 'selective' | 'exclusive' | 'single-active' | 'grouped' | 'stream'
 export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted' | 'requested'
 /** What a block selects clients by. */
@@ -68,7 +69,6 @@ export type RecordEncoding = 'string' | 'base64'
 export type LinkState = 'running' | 'starting' | 'paused' | 'blocked' | 'full' | 'retrying' | 'refused'
 /** What a link federates. */
 export type LinkKind = 'exchange' | 'queue'
-export type FindingSeverity = 'urgent' | 'warning' | 'note'
 /** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
 export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
 export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
@@ -185,6 +185,7 @@ export type TraceLine =
       reason: TraceEnd
     }
   | MessageEvent
+export type TrashOperation = 'purge' | 'delete'
 /** A transaction that an operator has completed is listed until it is forgotten. */
 export type XaState = 'prepared' | 'committed' | 'rolled back'
 
@@ -240,6 +241,26 @@ export interface ActOnMessages {
   /** The destination queue, for `move` and `copy`. */
   to?: string | null
 }
+/** The SNS topic to which findings are published when they begin and end. */
+export interface AlertTopic {
+  severity: FindingSeverity
+  /** The topic's name. */
+  topic: string
+  vhost: string
+}
+/** The SNS topic to which findings are published when they begin and end. */
+export interface AlertTopicInput {
+  severity?: FindingSeverity
+  /** The topic's name. */
+  topic: string
+  vhost: string
+}
+export interface AlertTopicStatus {
+  /** Why the last alert could not be published. */
+  error: string | null
+  /** Null if alerts are disabled. */
+  target: AlertTopic | null
+}
 export interface AuditChange {
   action: AuditAction
   /** Such as `queue` or `topic_permission`. */
@@ -289,6 +310,33 @@ export interface AuditLogStatus {
   /** Entries that are waiting to be stored. */
   pending: number
   retention_seconds: number
+}
+export interface BackupSchedule {
+  /** An absolute directory on the leader, or `s3://BUCKET/PREFIX`. */
+  destination: string
+  /** Backups start at multiples of this, counted from midnight UTC of 1970-01-01. */
+  interval_seconds: number
+  /** How many backups are kept. */
+  keep: number
+}
+export interface BackupScheduleStatus {
+  /** Why the last attempt has failed. */
+  error: string | null
+  /** The last verified backup at this destination. */
+  last: CompletedBackup | null
+  /** When the next one is due; null while a restore has paused the schedule. */
+  next_at: number | null
+  running: boolean
+  /** Null if no backups are scheduled. */
+  schedule: BackupSchedule | null
+}
+export interface CompletedBackup {
+  bytes: number
+  location: string
+  /** The node that has written it. */
+  node: string
+  /** When it started, in milliseconds since 1970. */
+  timestamp: number
 }
 export interface BackupSummary {
   bytes: number
@@ -1375,6 +1423,8 @@ export interface Finding {
   about: FindingSubject
   advice: string
   kind: string
+  /** While it is muted, it causes no alert and does not fail `isthmus status --check`. */
+  muted_until?: number | null
   reason: string
   /** Other objects whose pages show the finding. */
   related: FindingSubject[]
@@ -1396,6 +1446,15 @@ export interface FindingList {
   findings: Finding[]
   /** The number of findings beyond the limit for each kind. */
   omitted: number
+}
+export interface FindingMute {
+  kind: string
+  name: string | null
+  reason: string | null
+  /** In milliseconds since 1970. */
+  until: number
+  user: string
+  vhost: string | null
 }
 export interface FinishMigration {
   /** Delete the moves without any check. */
@@ -2149,6 +2208,16 @@ export interface MqttSubscription {
   retain_handling: number
   shared: MqttShareGroup | null
   subscription_id: number | null
+}
+/** Omitted fields match every finding of the kind. */
+export interface MuteFinding {
+  /** Up to 90 days. */
+  duration_seconds: number
+  /** The name of that object. */
+  name?: string | null
+  reason?: string | null
+  /** The virtual host of the finding's object. */
+  vhost?: string | null
 }
 export interface NamedPublisher {
   name: string
@@ -2935,6 +3004,10 @@ export interface ResetOffsetResponse {
   /** Null if the offset is new. */
   previous_offset: number | null
 }
+export interface RestoreFromTrash {
+  /** An existing queue that gets the messages instead. No queue or binding is created then. */
+  to?: string | null
+}
 export interface RestoreResumed {
   /** False if nothing was paused. */
   resumed: boolean
@@ -3617,6 +3690,35 @@ export interface TopicSummary {
   subscriptions_failing: number
   subscriptions_pending: number
   vhost: string
+}
+export interface TrashItem {
+  /** The approximate size when it was created. */
+  bytes: number
+  /** It is deleted earlier if disk space is low. */
+  expires_at: number
+  id: number
+  /** The messages that can be restored. */
+  messages: number
+  operation: TrashOperation
+  queue: string
+  /** In milliseconds since 1970. */
+  timestamp: number
+  user: string
+  vhost: string
+}
+/** What the trash would keep of a purge or a deletion. */
+export interface TrashPreview {
+  kept: boolean
+  /** Why it cannot be restored. */
+  reason: string | null
+  retention_seconds: number
+  /** Messages that are only in memory, and are never kept. */
+  transient_messages: number
+}
+export interface TrashRestore {
+  job: JobStatus
+  /** The definitions that could not be restored. */
+  left_out: LeftOut[]
 }
 export interface UpdateAccessKey {
   /** Whether the key is accepted. */

@@ -113,6 +113,10 @@ behaviours! {
     ProxyVariables("proxy-variables", 4):
         "Outgoing connections follow the proxy environment variables. Bridges also follow \
          `AWS_ENDPOINT_URL` and the FIPS and dual-stack settings.";
+    QueueTrash("queue-trash", 6):
+        "Queues that are purged or deleted through the management API keep their stored messages \
+         for `trash.retention`, so that an administrator can restore them.",
+        first "add `permanent=true` to requests whose messages must not be kept.";
     QuorumPriorities("quorum-priorities", 5):
         "Quorum queues treat priorities 0 to 4 alike. Existing queues change at the next restart \
          or failover.";

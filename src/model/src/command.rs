@@ -263,6 +263,12 @@ pub enum ManageOp {
         /// The queue's name.
         queue: Arc<str>,
     },
+    /// Let the session's next [`ManageOp::Purge`] or deletion of a durable queue keep the stored
+    /// messages in the trash.
+    UseTrash {
+        /// What the session wants to be stored with them.
+        record: Table,
+    },
     /// Put messages into another queue: all of them, or none. Answer:
     /// [`Reply::Messages`](crate::Reply::Messages), how many.
     Transfer(Transfer),

@@ -36,6 +36,10 @@ pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
 /// to its source. Users cannot use them, and the default exchange does not route to them.
 pub const BRIDGE_RETRY_PREFIX: &str = "amq.bridge.";
 
+/// The prefix of the queues that keep the messages of a purged or deleted queue. They are not listed,
+/// users cannot use them, and nothing routes to them.
+pub const TRASH_PREFIX: &str = "amq.trash.";
+
 /// The service streams of SQL queries. They record the [publisher](crate::publisher) of a message.
 pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
 

@@ -76,6 +76,8 @@ fn examine(config: &Arc<Config>) -> Vec<String> {
     errors.extend(error_of(Users::new(config)));
     errors.extend(error_of(Definitions::read(config).map(|read| read.log_preview(config))));
     errors.extend(error_of(crate::cloudwatch::Target::new(config)));
+    errors.extend(error_of(crate::config::backup::s3(config)));
+    crate::run::raise_descriptor_limit(config.limits.connections_max);
     errors.extend(error_of(Collector::new(&config.traces)));
     errors.extend(error_of(crate::sns::options(config)));
     errors.extend(error_of(crate::firehose::unconnected(config)));

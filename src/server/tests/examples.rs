@@ -22,9 +22,9 @@ fn every_example_passes_the_check() {
         }
         let output = check.output().expect("runs");
         let said = String::from_utf8_lossy(&output.stderr);
-        // Files of an installation do not exist here.
-        let problems: Vec<&str> =
-            said.lines().filter(|line| !line.contains("/etc/isthmus")).collect();
+        // The files and the open file limit of an installation do not exist here.
+        let is_local = |line: &str| line.contains("/etc/isthmus") || line.contains("LimitNOFILE");
+        let problems: Vec<&str> = said.lines().filter(|line| !is_local(line)).collect();
         assert!(problems.is_empty(), "{}: {said}", path.display());
         names.push(path.file_name().expect("a name").to_string_lossy().into_owned());
     }

@@ -139,6 +139,29 @@ def test_a_message_is_found_in_every_state(isthmus, cli, name) -> None:
     api(isthmus, "DELETE", f"exchanges/%2F/{name}")
 
 
+@pytest.mark.parametrize("arguments", [{}, {"x-max-priority": 3}], ids=["plain", "priorities"])
+def test_a_search_of_many_steps_finds_each_match_once(isthmus, cli, name, arguments) -> None:
+    bodies = [f"{'needle' if number % 449 == 0 else 'hay'} {number}" for number in range(3000)]
+    with connect(isthmus) as connection:
+        channel = connection.channel()
+        channel.queue_declare(name, arguments=arguments)
+        for number, body in enumerate(bodies):
+            channel.basic_publish("", name, body, pika.BasicProperties(priority=number % 3))
+        channel.basic_qos(prefetch_count=1200)
+        channel.basic_consume(name, lambda *_: None)
+        eventually(lambda: ready(cli, name) == 1800)
+        page = cli.json(f"find needle --queue {name}")
+        found = sorted(one["message"]["payload"] for one in page["matches"])
+        assert found == sorted(body for body in bodies if "needle" in body)
+        assert page["looked_at"] == len(bodies)
+        channel.queue_delete(name)
+
+
+def test_a_misspelt_section_is_not_reported_as_no_drift(cli, tmp_path) -> None:
+    (tmp_path / "file.json").write_text(json.dumps({"polices": [{"name": "limits"}]}))
+    assert "no such section" in cli("definitions diff file.json", code=1)
+
+
 def test_limits_and_topic_permissions_have_commands(cli: Cli, name: str) -> None:
     cli(f"users create {name}")
     cli(f"limits create max-connections 20 --for-user {name}")

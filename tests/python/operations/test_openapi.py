@@ -37,6 +37,7 @@ NAMES = {
     "/table-schemas/{vhost}/{name}": {"name": "shop.orders"},
     "/blocks/{kind}/{name}": {"kind": "client_id", "name": "meter-3"},
     "/behaviours/{name}": {"name": "typed-selectors"},
+    "/finding-mutes/{kind}": {"kind": "no_consumer"},
 }
 USUAL = {
     "vhost": "%2F",
@@ -94,7 +95,13 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # They need an SQL worker; queries/test_service.py sends them.
                     sent.add(name)
                     continue
-                if name == "CreateBackup":
+                if name == "RestoreFromTrash":
+                    # It needs an item; test_trash.py sends it.
+                    sent.add(name)
+                    continue
+                if name == "BackupSchedule":
+                    example = example | {"destination": str(tmp_path)}
+                elif name == "CreateBackup":
                     example = {"directory": str(tmp_path / "backup")}
                 elif name == "DeleteSqsMessage":
                     example = {"receipt_handle": last["messages"][0]["receipt_handle"]}

@@ -230,6 +230,8 @@ fn look_at(
         Command::Manage { token, op: ManageOp::Transfer(transfer) } => {
             (*token, check_transfer(access, owned, transfer))
         }
+        // The purge or deletion that follows is checked.
+        Command::Manage { token, op: ManageOp::UseTrash { .. } } => (*token, Ok(())),
         Command::Manage { token, .. } => {
             let text = "this is for operators: use the management API";
             (*token, Err(CommandError::Refused(text.to_owned()).into()))

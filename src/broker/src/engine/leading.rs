@@ -412,6 +412,9 @@ impl Leading {
                          matches no queue, or forms a cycle"
                     );
                 }
+                Warning::QueueExpired { vhost, queue, messages } => {
+                    tracing::info!(%vhost, %queue, messages, "unused queue expired with its messages");
+                }
                 Warning::Client(culprit) => log_culprit(&culprit),
                 Warning::Undeliverable { .. } | Warning::NotRetained { .. } => {}
             }

@@ -229,6 +229,10 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             put_uint(out, queue.0);
             put_uint(out, *below);
         }
+        Fact::Trash { queue, first, len, to } => {
+            put_range(out, 100, *queue, *first, *len);
+            put_uint(out, to.0);
+        }
         Fact::NextQueue(id) => {
             out.push(15);
             put_uint(out, id.0);
@@ -416,6 +420,12 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             Fact::Promote { batch, placements, enqueued_at, delivery_count, annotations }
         }
         99 => Fact::Watermark { queue: QueueId(r.uint()?), below: r.uint()? },
+        100 => Fact::Trash {
+            queue: QueueId(r.uint()?),
+            first: r.uint()?,
+            len: r.uint()?,
+            to: QueueId(r.uint()?),
+        },
         15 => Fact::NextQueue(QueueId(r.uint()?)),
         16 => Fact::DeleteVhost(r.arc_str()?),
         66 => Fact::Deleting {

@@ -107,7 +107,7 @@ pub use self::stats::{
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
 use self::topology::SETTING_BYTES;
-pub use self::topology::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
+pub use self::topology::{AuditStamp, Definition, DefinitionChange, DeletedMessages, TrashItem};
 pub use self::turn::{Clock, DispatcherOptions, MemoryLevel, SPACE_REPORT_DELAY, ShareOptions};
 pub use self::whereabouts::Whereabouts;
 

@@ -112,7 +112,7 @@ impl Dispatcher {
 
     /// How every queue is that clients can know of, in order of ids.
     pub fn queue_statuses(&self) -> Vec<QueueStatus> {
-        let shown = self.queues.iter().filter(|queue| queue.delays.is_none());
+        let shown = self.queues.iter().filter(|queue| queue.is_listed());
         let mut statuses: Vec<_> = shown.map(|queue| queue.status()).collect();
         statuses.sort_by_key(|s| s.id);
         statuses
@@ -121,7 +121,7 @@ impl Dispatcher {
     /// How one queue is; `None` if there is no such queue.
     pub fn queue_status(&self, vhost: &str, name: &str) -> Option<(QueueStatus, QueueStats)> {
         let queue = self.queues.get(self.catalog.topology().queue(vhost, name).ok()?.id)?;
-        queue.delays.is_none().then(|| (queue.status(), queue.stats()))
+        queue.is_listed().then(|| (queue.status(), queue.stats()))
     }
 
     /// The statistics of some queues, as far as they are there.

@@ -51,7 +51,10 @@ impl Fact {
             | Fact::Deleting { .. }
             | Fact::PageIndex(_) => FORMAT_4,
             Fact::Calendar(_) | Fact::FanOut(_) | Fact::Place { .. } | Fact::Copy(_) => FORMAT_5,
-            Fact::Promote { .. } | Fact::Watermark { .. } | Fact::Retain { .. } => FORMAT_6,
+            Fact::Promote { .. }
+            | Fact::Watermark { .. }
+            | Fact::Retain { .. }
+            | Fact::Trash { .. } => FORMAT_6,
             Fact::DeclareExchange { def, .. } if !def.durable => FORMAT_5,
             Fact::DeclareExchange { def, .. } => exchange_format(def.kind),
             // Removing an unknown flag changes nothing.

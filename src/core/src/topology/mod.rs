@@ -67,13 +67,20 @@ use crate::dedup::DedupOptions;
 use crate::policy::DedupKeys;
 
 pub use isthmus_model::internal::{
-    BRIDGE_RETRY_PREFIX, SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX,
+    BRIDGE_RETRY_PREFIX, SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX, TRASH_PREFIX,
 };
 
 /// Whether it is a service's queue or stream to which the default exchange does not route.
 #[inline]
 fn is_unaddressable(name: &str) -> bool {
-    name.starts_with(SERVICE_STREAM_PREFIX) || name.starts_with(BRIDGE_RETRY_PREFIX)
+    name.starts_with(SERVICE_STREAM_PREFIX)
+        || name.starts_with(BRIDGE_RETRY_PREFIX)
+        || name.starts_with(TRASH_PREFIX)
+}
+
+/// False for holding queues and the trash.
+fn is_listed(name: &str) -> bool {
+    !name.starts_with(HOLDING_PREFIX) && !name.starts_with(TRASH_PREFIX)
 }
 
 /// Whether a queue or stream of this name belongs to a service of the broker.
@@ -547,13 +554,15 @@ impl Topology {
     /// exchanges delay.
     pub fn queues(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
         let mut queues = self.queues_with_holding(vhost)?;
-        queues.retain(|queue| !queue.def.name.starts_with(HOLDING_PREFIX));
+        queues.retain(|queue| is_listed(&queue.def.name));
         Ok(queues)
     }
 
     /// The same, with those that hold delayed and scheduled messages.
     pub fn queues_with_holding(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
-        Ok(self.vhost(vhost)?.queues())
+        let mut queues = self.all_queues(vhost)?;
+        queues.retain(|queue| !queue.def.name.starts_with(TRASH_PREFIX));
+        Ok(queues)
     }
 
     /// The same in no order: sorting 100,000 names takes 0.2 s.
@@ -562,7 +571,7 @@ impl Topology {
         vhost: &str,
     ) -> Result<impl Iterator<Item = &'t QueueEntry> + use<'t>, TopologyError> {
         let queues = self.vhost(vhost)?.unsorted_queues();
-        Ok(queues.filter(|queue| !queue.def.name.starts_with(HOLDING_PREFIX)))
+        Ok(queues.filter(|queue| is_listed(&queue.def.name)))
     }
 
     /// Those of [`Topology::unsorted_queues`] that `other` does not have, with their virtual hosts.
@@ -574,7 +583,7 @@ impl Topology {
                 Some(other) => vhost.queues_not_in(other),
                 None => vhost.unsorted_queues().collect(),
             };
-            let queues = queues.into_iter().filter(|q| !q.def.name.starts_with(HOLDING_PREFIX));
+            let queues = queues.into_iter().filter(|q| is_listed(&q.def.name));
             all.extend(queues.map(|queue| (name, queue)));
         }
         all

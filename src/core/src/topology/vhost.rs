@@ -13,10 +13,10 @@ use super::by_text::ByText;
 use super::equivalence;
 use super::exchange::{self, Exchange};
 use super::holding::{HOLDING_PREFIX, delay_ms, holding_queue};
-use super::is_unaddressable;
 use super::rule::has_filter;
 use super::targets::{Reached, Target};
 use super::{Declared, DeclaredQueue, Message, QueueEntry, Removed, ResourceKind, TopologyError};
+use super::{is_listed, is_unaddressable};
 use crate::dedup::DedupOptions;
 use crate::policy::DedupKeys;
 
@@ -46,7 +46,7 @@ pub(super) struct VirtualHost {
     pub(super) name: Arc<str>,
     exchanges: HashTrieMapSync<Arc<str>, Exchange>,
     queues: ByText<Queue>,
-    /// How many queues there are without those that hold what exchanges delay.
+    /// How many queues are listed.
     visible: usize,
     /// How many bindings have a filter.
     pub(super) filters: usize,
@@ -241,8 +241,8 @@ impl VirtualHost {
         id: QueueId,
         by: Declarer,
     ) -> Result<DeclaredQueue, TopologyError> {
-        let holds = is_holding(&def.name);
-        if by == Declarer::Client && holds {
+        let is_listed = is_listed(&def.name);
+        if by == Declarer::Client && !is_listed {
             let (kind, name) = (ResourceKind::Queue, Arc::clone(&def.name));
             return Err(TopologyError::Reserved { kind, name });
         }
@@ -254,7 +254,7 @@ impl VirtualHost {
         let name = def.name.clone();
         let entry = QueueEntry { id, def };
         self.queues.insert(name, Queue { entry, inbound: Bindings::default() });
-        self.visible += usize::from(!holds);
+        self.visible += usize::from(is_listed);
         Ok(DeclaredQueue::New)
     }
 
@@ -425,7 +425,7 @@ impl VirtualHost {
             self.detach(binding, removed);
         }
         self.queues.remove(name);
-        self.visible -= usize::from(!is_holding(name));
+        self.visible -= usize::from(is_listed(name));
         removed.queue = Some(queue.entry);
     }
 

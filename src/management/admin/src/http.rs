@@ -72,6 +72,8 @@ impl Admin {
             let encryption = api.recent_encryption().await;
             api.write_health(&mut page);
             api.write_audit_log(&mut page);
+            api.write_backups(&mut page);
+            api.write_trash(&mut page);
             api.write_encryption(encryption.as_deref(), &mut page);
         }
         Ok(page)

@@ -38,8 +38,10 @@ pub use metrics::{
 pub use mirror::{BridgeEnd, BridgeSource};
 pub use prometheus::{PrometheusOptions, prometheus_router};
 pub use resources::audit_log::{AUDIT_LOG_TARGETS, AuditRetention};
+pub use resources::backups::BackupS3;
 pub use resources::bridges::{BridgeAction, Bridges};
 pub use resources::cluster::nodes::OtherNodes;
+pub use resources::cluster::report_findings::open_files_needed;
 pub use resources::definitions::file::{DefinitionsFile, FileOptions, FileRole};
 pub use resources::diagnostics::bundle::with_support_bundle;
 pub use resources::diagnostics::log_level::{LogFilter, LogLevelOperation, LogLevelResult};
@@ -50,4 +52,5 @@ pub use resources::encryption::{
 pub use resources::federation::{Federation, Mesh};
 pub use resources::mqtt::MqttMapping;
 pub use resources::queries::workers::local_worker_router;
+pub use resources::trash::TrashLimits;
 pub use traffic::ProtocolTraffic;

@@ -107,6 +107,9 @@ pub struct Finding {
     pub related: Vec<FindingSubject>,
     /// In milliseconds since 1970.
     pub since: u64,
+    /// While it is muted, it causes no alert and does not fail `isthmus status --check`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub muted_until: Option<u64>,
 }
 
 #[derive(

@@ -8,6 +8,7 @@
 
 #![allow(missing_docs, reason = "a field is documented only where its name does not explain it")]
 
+pub mod alerts;
 pub mod audit_log;
 pub mod aws;
 pub mod backup;
@@ -56,6 +57,7 @@ pub mod sqs;
 pub mod stats;
 pub mod streams;
 pub mod traces;
+pub mod trash;
 pub mod units;
 pub mod users;
 pub mod vhosts;

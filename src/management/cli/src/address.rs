@@ -3,18 +3,30 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
+use hyper::Request;
 use isthmus_contract::Secret;
 use percent_encoding::percent_decode_str;
 
 use crate::Host;
-use crate::api_client::TlsFiles;
+use crate::api_client::{TlsFiles, http_client};
+
+/// How long one of several nodes may take to say whether it is ready.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The URLs of a list.
+pub(super) fn urls(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|url| !url.is_empty())
+}
 
 /// Selects the broker, for every command.
 #[derive(Debug, Args)]
 pub struct Address {
-    /// The URL of the broker's management API; by default the address in the configuration
+    /// The URL of the broker's management API, or those of several nodes with commas between; by
+    /// default the address in the configuration
     #[arg(long, value_name = "URL", env = "ISTHMUS_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<ApiUrl>,
     /// For https: the CA of the broker's certificate, in PEM; by default the system's CAs
@@ -32,7 +44,30 @@ impl Address {
     /// The URL of the management API, without credentials; `None` if none is given and
     /// `listeners.http` is off.
     pub fn url(&self, host: &dyn Host) -> Option<String> {
-        self.url.as_ref().map(|url| url.base.clone()).or_else(|| host.local_url())
+        self.url.as_ref().map(|url| self.choose(&url.base)).or_else(|| host.local_url())
+    }
+
+    /// Whether it names several nodes.
+    pub(super) fn is_list(&self) -> bool {
+        self.url.as_ref().is_some_and(|url| urls(&url.base).count() > 1)
+    }
+
+    /// The first node that is ready, or else the first that responds.
+    fn choose(&self, list: &str) -> String {
+        let mut fallback = None;
+        for url in urls(list).filter(|_| self.is_list()) {
+            // An invalid URL is chosen, so that the command reports it.
+            let Ok(client) = http_client(url, self.tls_files()) else { return url.to_owned() };
+            let probe = Request::get(format!("{}/health/ready", url.trim_end_matches('/')))
+                .body(Bytes::new());
+            let Ok(probe) = probe else { return url.to_owned() };
+            match client.send(probe, Some(PROBE_TIMEOUT)) {
+                Ok(response) if response.status().is_success() => return url.to_owned(),
+                Ok(_) => fallback = fallback.or(Some(url)),
+                Err(_) => {}
+            }
+        }
+        fallback.or_else(|| urls(list).next()).unwrap_or_default().to_owned()
     }
 
     /// The files for https.

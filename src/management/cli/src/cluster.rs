@@ -142,6 +142,16 @@ pub enum ClusterCliError {
 /// # Errors
 /// [`ClusterCliError`]
 pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
+    let is_for_any_node = matches!(
+        args.command,
+        ClusterCommand::Status { .. }
+            | ClusterCommand::Transfer { .. }
+            | ClusterCommand::Remove { .. }
+    );
+    if args.address.is_list() && !is_for_any_node {
+        let why = "this command acts on one node: give only its URL with --url";
+        return Err(ClusterCliError::Refused(why.to_owned()));
+    }
     let url = args.address.url(host);
     let local = host.local_credential(url.as_deref());
     let base = local.map(|local| local.base()).or(url.clone()).ok_or(ClusterCliError::NoUrl)?;
@@ -297,7 +307,9 @@ impl Node<'_> {
                 "the broker at {base} is not in a cluster; see [cluster] in its configuration"
             ),
             (401, Ok(why)) => format!(
-                "access denied: {why}; use the node's --config, or set ISTHMUS__CLUSTER__TOKEN"
+                "access denied: {why}; on a node, run the command as root or as the broker's account, \
+                 with its --config. Elsewhere, set ISTHMUS__CLUSTER__TOKEN, or see the nodes with \
+                 `isthmus status`"
             ),
             (503, Ok(why)) => format!("the cluster is unavailable: {why}"),
             (_, Ok(why)) => why,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::access::failed;
-use crate::address::ApiUrl;
+use crate::address::{ApiUrl, urls};
 use crate::api_client::{TlsFiles, http_client, password_from_file};
 use crate::table::{properties, table};
 use crate::{ManageError, complain, say};
@@ -61,7 +61,7 @@ struct Change {
     /// The context name
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// The URL of the broker's management API, without a password
+    /// The URL of the broker's management API, without a password; or several, with commas between
     #[arg(long, value_name = "URL")]
     url: Option<ApiUrl>,
     /// The user
@@ -219,7 +219,9 @@ impl Change {
         }
         let [ca, certificate, key] =
             [&context.ca, &context.client_cert, &context.client_key].map(Option::as_deref);
-        http_client(&context.url, TlsFiles { ca, certificate, key })?;
+        for url in urls(&context.url).chain(urls(&context.url).next().is_none().then_some("")) {
+            http_client(url, TlsFiles { ca, certificate, key })?;
+        }
         Ok(context)
     }
 }
@@ -274,8 +276,12 @@ pub(super) fn run(args: &ContextsArgs) -> Result<(), ManageError> {
                 all.default.clone_from(name);
                 Ok(())
             })?;
-            if std::env::var_os("ISTHMUS_URL").is_some() {
-                complain(&"warning: ISTHMUS_URL is set, and overrides the default context");
+            for variable in ["ISTHMUS_URL", "ISTHMUS_CONFIG"] {
+                if std::env::var_os(variable).is_some() {
+                    complain(&format!(
+                        "warning: {variable} is set, and overrides the default context"
+                    ));
+                }
             }
             match name {
                 Some(name) => format!("the default context is {name}"),

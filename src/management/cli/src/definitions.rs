@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use isthmus_api::behaviours::BehaviourFlag;
-use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut};
+use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut, LeftOutCode};
 use isthmus_api::field;
 use isthmus_api::policies::Parameter;
 use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview};
@@ -61,15 +61,28 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         DefinitionsCommand::Export { file } => export(broker, vhost, file.as_deref())?,
         DefinitionsCommand::Diff { file } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
+            let has_unchecked =
+                Document::parse(&content).unwrap_or_default().has_foreign_passwords();
             let preview = preview(broker, vhost, content)?;
+            let is_section =
+                |it: &&LeftOut| it.object.is_empty() && it.code == LeftOutCode::Invalid;
+            if let Some(section) = preview.left_out.iter().find(is_section) {
+                let what = printable(&format!("{}: {}", section.described(), section.reason));
+                return Err(ManageError::File { path: file.display().to_string(), what });
+            }
             let lines =
                 Vec::from_iter(preview.differences.iter().map(|it| printable(&describe(it))));
             let text =
                 if lines.is_empty() { "no differences".to_owned() } else { lines.join("\n") };
             broker.show(&preview, &text);
             preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
+            if has_unchecked {
+                complain(
+                    &"note: passwords are not compared if they are in plain text, or the broker has rehashed them",
+                );
+            }
             if !lines.is_empty() {
-                return Err(ManageError::Drift);
+                return Err(ManageError::Drift(file.display().to_string()));
             }
         }
         DefinitionsCommand::Import { file, strict, review } => {

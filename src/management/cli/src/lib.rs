@@ -3,9 +3,11 @@
 
 mod access;
 mod address;
+mod alerts;
 pub mod api_client;
 mod audit_log;
 mod backup;
+mod backup_schedule;
 mod behaviours;
 mod bridges;
 mod clock;
@@ -20,6 +22,7 @@ mod devices;
 mod encryption;
 mod federation;
 mod find;
+mod findings;
 mod iam;
 mod json_file;
 mod keys;
@@ -48,6 +51,7 @@ mod topic_permissions;
 mod topics;
 mod trace;
 mod transactions;
+mod trash;
 pub mod units;
 mod user_import;
 mod users;
@@ -120,6 +124,8 @@ pub enum ManageCommand {
     Status(status::StatusArgs),
     /// Manage queues, and publish and receive as an SQS client
     Queues(queues::QueuesArgs),
+    /// Restore purged and deleted queues with their messages
+    Trash(trash::TrashArgs),
     /// Manage and browse streams and their stored offsets
     Streams(streams::StreamsArgs),
     /// Manage Kinesis data streams and their shards
@@ -193,6 +199,12 @@ pub enum ManageCommand {
     Encryption(encryption::EncryptionArgs),
     /// Back up the data of a running broker
     Backup(backup::BackupArgs),
+    /// Schedule verified backups to a directory or S3
+    BackupSchedule(backup_schedule::BackupScheduleArgs),
+    /// List health findings, and mute them for some time
+    Findings(findings::FindingsArgs),
+    /// Publish health findings to an SNS topic, for email and webhook alerts
+    AlertTopic(alerts::AlertTopicArgs),
     /// Resume the bridges, queries and outgoing deliveries that a restore has paused
     ResumeOutgoing(Target),
     /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
@@ -261,12 +273,17 @@ pub enum ManageError {
     /// A key was not rotated on some or all nodes.
     #[error("the rotation failed: {0}")]
     Rotation(String),
-    /// Not all selected dead letters have moved.
-    #[error("the redrive is incomplete: {0}")]
-    Redrive(String),
-    /// The output lists the differences.
-    #[error("the broker differs from the file")]
-    Drift,
+    /// A redrive, a move or a restore has left something undone.
+    #[error("the {0} is incomplete: {1}")]
+    Incomplete(&'static str, String),
+    /// The output lists the differences from this file.
+    #[error(
+        "the broker differs from {0}; `isthmus definitions import --dry-run` shows what importing it would do"
+    )]
+    Drift(String),
+    /// The output says why.
+    #[error("the last backup has failed")]
+    BackupFailed,
     /// These nodes have unencrypted data.
     #[error("not all data is encrypted on {0}")]
     NotEncrypted(String),
@@ -325,6 +342,10 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::Migrate(args) => migrate::run(args, host),
         ManageCommand::Encryption(args) => encryption::run(args, host),
         ManageCommand::Backup(args) => backup::back_up(args, host),
+        ManageCommand::BackupSchedule(args) => backup_schedule::run(&to(&args.target)?, args),
+        ManageCommand::Findings(args) => findings::run(&to(&args.target)?, args),
+        ManageCommand::AlertTopic(args) => alerts::run(&to(&args.target)?, args),
+        ManageCommand::Trash(args) => trash::run(&to(&args.target)?, args),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
         ManageCommand::Clock(args) => clock::run(&to(&args.target)?, args),
@@ -343,6 +364,8 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
 /// The broker that is asked.
 struct Broker {
     api: ApiClient,
+    /// As given or configured. Requests with the local credential go to another port.
+    url: String,
     /// Whether answers are printed as they are.
     json: bool,
 }
@@ -369,12 +392,14 @@ impl Broker {
     ) -> Result<Broker, ManageError> {
         let url = target.address.url(host);
         let local = host.local_credential(url.as_deref()).filter(|_| !target.has_login());
+        let shown =
+            url.clone().or_else(|| local.as_ref().map(LocalCredential::base)).unwrap_or_default();
         let api = match (local, url) {
             (Some(local), _) => ApiClient::local(local, user, password)?,
             (None, Some(url)) => ApiClient::new(&url, target.address.tls_files(), user, password)?,
             (None, None) => return Err(ManageError::NoUrl),
         };
-        Ok(Broker { api, json: target.json })
+        Ok(Broker { api, url: shown, json: target.json })
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Reply<T>, ManageError> {

@@ -1,6 +1,6 @@
 //! `isthmus queues`
 
-mod jobs;
+pub(crate) mod jobs;
 mod messages;
 mod settings;
 
@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use clap::{Args, Subcommand};
 use isthmus_api::queues::{DeclareQueue, Queue, QueueDetails};
 use isthmus_api::sqs::SqsSettings;
+use isthmus_api::trash::TrashOperation;
 use serde_json::json;
 
 use self::jobs::RedriveArgs;
@@ -19,6 +20,7 @@ use super::{Broker, ManageError, Target, say};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::confirm::{Confirm, counted};
 use crate::table::table;
+use crate::trash::Permanent;
 
 #[derive(Debug, Args)]
 pub struct QueuesArgs {
@@ -116,6 +118,8 @@ enum QueuesCommand {
         /// The queue name
         name: String,
         #[command(flatten)]
+        permanent: Permanent,
+        #[command(flatten)]
         confirm: Confirm,
     },
     /// Delete a queue with its messages
@@ -128,6 +132,8 @@ enum QueuesCommand {
         /// Only if it has no consumers
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        permanent: Permanent,
         #[command(flatten)]
         confirm: Confirm,
     },
@@ -182,12 +188,25 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
         QueuesCommand::Redrive(args) | QueuesCommand::Move(args) => {
             jobs::redrive(broker, &path(&args.name), args)?
         }
-        QueuesCommand::Purge { name, confirm } => {
-            confirm.ask(broker, &format!("Delete all ready messages of queue '{name}'"))?;
-            broker.delete(&format!("{}/contents", path(name)))?;
+        QueuesCommand::Purge { name, permanent, confirm } => {
+            let undo = permanent.plan(broker, &path(name), TrashOperation::Purge);
+            confirm
+                .ask(broker, &format!("{} all ready messages of queue '{name}'", undo.verb()))?;
+            let before = broker.get::<QueueDetails>(&path(name)).ok();
+            broker.delete(&format!("{}/contents?{}", path(name), undo.query()))?;
             say(&format!("queue {name} purged"));
+            if before.as_ref().is_none_or(|it| it.queue.lengths.messages_ready > 0) {
+                undo.report(name, args.vhost.as_deref());
+            }
+            let held = before.map_or(0, |it| {
+                it.queue.lengths.messages_unacknowledged + it.messages_delayed.unwrap_or(0)
+            });
+            if held > 0 {
+                let held = counted(held, "unacknowledged or delayed message");
+                crate::complain(&format!("note: the queue still has {held}"));
+            }
         }
-        QueuesCommand::Delete { name, if_empty, if_unused, confirm } => {
+        QueuesCommand::Delete { name, if_empty, if_unused, permanent, confirm } => {
             let contents = match broker.get::<QueueDetails>(&path(name)) {
                 Ok(details) => contents(&details),
                 Err(
@@ -198,12 +217,16 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
                 // A queue whose details cannot be read must still be deletable.
                 Err(_) => String::new(),
             };
+            let undo = permanent.plan(broker, &path(name), TrashOperation::Delete);
             if !if_empty {
-                confirm.ask(broker, &format!("Delete queue '{name}'{contents}"))?;
+                confirm.ask(broker, &format!("{} queue '{name}'{contents}", undo.verb()))?;
             }
-            let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}");
+            let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}&{}", undo.query());
             broker.delete(&(path(name) + &conditions))?;
             say(&format!("queue {name} deleted{contents}"));
+            if !contents.is_empty() {
+                undo.report(name, args.vhost.as_deref());
+            }
         }
     }
     Ok(())

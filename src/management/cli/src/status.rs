@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::objects::uptime;
+use super::streams::time_text;
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, encryption, say};
 use crate::api_client::{ApiError, Reply};
@@ -36,6 +37,7 @@ enum Threshold {
 impl Threshold {
     fn is_reached_by(self, finding: &Finding) -> bool {
         match finding.severity {
+            _ if finding.muted_until.is_some() => false,
             FindingSeverity::Urgent => true,
             FindingSeverity::Warning => matches!(self, Threshold::Warning),
             FindingSeverity::Note => false,
@@ -70,6 +72,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         });
         say(&format!("{all:#}"));
     } else {
+        say(&format!("{:<12} {}", "url", broker.url));
         show_summary(code == 200, health.as_ref(), &overview, findings, is_node_down);
         if let Some(state) = encryption::summary(&nodes) {
             say(&format!("{:<12} {state}", "encryption"));
@@ -134,16 +137,19 @@ fn show_summary(
     if in_streams > 0 {
         messages += &format!(", and {in_streams} in streams");
     }
-    let count = |severity| {
-        findings.unwrap_or_default().iter().filter(|one| one.severity == severity).count()
-    };
-    let verdict = match (count(FindingSeverity::Urgent), count(FindingSeverity::Warning)) {
+    let (muted, active): (Vec<_>, Vec<_>) =
+        findings.unwrap_or_default().iter().partition(|one| one.muted_until.is_some());
+    let count = |severity| active.iter().filter(|one| one.severity == severity).count();
+    let mut verdict = match (count(FindingSeverity::Urgent), count(FindingSeverity::Warning)) {
         _ if findings.is_none() => "unknown".to_owned(),
         (0, 0) if is_node_down => "a node is down".to_owned(),
         (0, 0) => "ok".to_owned(),
         (urgent, 1) => format!("{urgent} urgent, 1 warning"),
         (urgent, warnings) => format!("{urgent} urgent, {warnings} warnings"),
     };
+    if !muted.is_empty() {
+        verdict += &format!(", {} muted", muted.len());
+    }
     let state = if is_ready { "serving clients" } else { "not serving clients" };
     let reason = health.and_then(|health| health.reason.as_ref());
     let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -216,6 +222,15 @@ fn show_findings(report: &FindingList) {
             None | Some("/") => String::new(),
             Some(vhost) => format!(" (virtual host {})", cell(vhost)),
         };
+        if let Some(until) = finding.muted_until {
+            say(&format!(
+                "\n{:<8} {}{place}, until {}",
+                "MUTED",
+                cell(&finding.title),
+                time_text(until)
+            ));
+            continue;
+        }
         let severity = finding.severity.name().to_uppercase();
         say(&format!("\n{severity:<8} {}{place}", cell(&finding.title)));
         for text in [&finding.reason, &finding.advice] {

@@ -32,6 +32,7 @@ import { query } from './pages/queries/query.js'
 import { findMessages } from './pages/queues/find.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
+import { trash } from './pages/queues/trash.js'
 import { scheduled } from './pages/scheduled.js'
 import { stream } from './pages/streams/stream.js'
 import { streams } from './pages/streams/streams.js'
@@ -71,7 +72,8 @@ export const PAGES = [
   { page: 'flow', label: 'Flow map', icon: 'flow', open: flow },
 
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
-    open: (r) => r.names.length > 1 ? queue(r) : r.names[0] === 'find' ? findMessages() : queues() },
+    open: (r) => r.names.length > 1 ? queue(r) : r.names[0] === 'find' ? findMessages()
+      : r.names[0] === 'trash' ? trash() : queues() },
   { page: 'streams', label: 'Streams', icon: 'stream', open: (r) => r.names.length > 1 ? stream(r) : streams() },
   { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
     open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },

@@ -141,6 +141,16 @@ fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> V
     all
 }
 
+impl Document {
+    /// Whether it has passwords in plain text, or hashes that the broker replaces at the next login.
+    pub fn has_foreign_passwords(&self) -> bool {
+        self.section("users").iter().any(|user| match user["password_hash"].as_str() {
+            Some(hash) => !hash.is_empty() && !hash.starts_with("$argon2"),
+            None => user["password"].is_string(),
+        })
+    }
+}
+
 impl Definitions {
     /// What importing `document` would do, into `vhost` if that is given. It changes nothing.
     ///

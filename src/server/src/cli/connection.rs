@@ -145,7 +145,9 @@ impl<'a> Given<'a> {
 
     fn default_context(&self) -> Result<Option<Context>, ManageError> {
         // A probe checks its own node, and a configuration names its own broker.
-        if self.noun.get_name() == "health" || CONFIG_OPTIONS.iter().any(|long| self.has(long)) {
+        let has_config = CONFIG_OPTIONS.iter().any(|long| self.has(long))
+            || self.matches.value_source("config") == Some(EnvVariable);
+        if self.noun.get_name() == "health" || has_config {
             return Ok(None);
         }
         let mut all = Contexts::load()?;

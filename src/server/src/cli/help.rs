@@ -9,18 +9,21 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "serve status demo contexts completions"),
     (
         "Messaging",
-        "queues streams exchanges bindings policies publish get find retained scheduled transactions \
+        "queues trash streams exchanges bindings policies publish get find retained scheduled transactions \
          queries",
     ),
     ("AWS services", "topics push sms captured data-streams delivery-streams table-schemas"),
-    ("Monitoring", "health connections consumers search trace audit-log log-level support-bundle"),
+    (
+        "Monitoring",
+        "health findings alert-topic connections consumers search trace audit-log log-level support-bundle",
+    ),
     (
         "Security",
         "vhosts users permissions topic-permissions limits access-keys iam devices certs keys encryption",
     ),
     ("Other brokers", "bridges federation mesh migrate"),
     ("Cluster", "cluster cluster-name clock behaviours"),
-    ("Configuration and data", "check definitions backup resume-outgoing storage"),
+    ("Configuration and data", "check definitions backup backup-schedule resume-outgoing storage"),
 ];
 
 /// Command lines without the program's name. A command shows the first ones that begin with it.

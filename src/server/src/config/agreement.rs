@@ -31,6 +31,7 @@ pub(crate) fn digests(config: &Config) -> BTreeMap<String, u32> {
         auth: backends remote_guest anonymous_fallback subscription_permissions certificate_user
             any_device_client_id keep_imported_hashes;
         aws: accounts anonymous_user require_encryption organization vpc_endpoints;
+        backup: s3_region s3_endpoint;
         cluster: election_timeout;
         limits: message_bytes_max retained_bytes;
         mesh: name vhosts queues exchanges;
@@ -41,6 +42,7 @@ pub(crate) fn digests(config: &Config) -> BTreeMap<String, u32> {
         openwire: vhost prioritized_messages populate_user_id cron_time_zone;
         stomp: vhost host_is_vhost split_at_commas anycast_prefixes multicast_prefixes
             body_bytes_max;
+        trash: retention bytes_max;
     };
     let vhosts = digest(&config.auth.certificate_templates.vhosts());
     let all = all.into_iter().chain([(CertificateTemplates::KEY, vhosts)]);

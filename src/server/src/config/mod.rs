@@ -12,6 +12,7 @@ mod alarms;
 mod auth_http;
 mod aws;
 mod backends;
+pub(crate) mod backup;
 mod bridges;
 mod checks;
 mod cluster;
@@ -97,6 +98,8 @@ settings! {
         tls: Tls = section;
         log: Log = section;
         audit_log: AuditLog = section;
+        trash: backup::Trash = section;
+        backup: backup::Backup = section;
         auth: Auth = section;
         definitions: Definitions = section;
         source: source::Source = section;

@@ -216,6 +216,10 @@ impl Metrics for Stats {
         }
     }
 
+    fn alarms(&self) -> isthmus_admin::Alarms {
+        self.alarms.stats()
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             connections: self.connections.open() as u64,

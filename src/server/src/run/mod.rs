@@ -30,6 +30,7 @@ use std::time::Duration;
 use isthmus_admin::{Api, Role};
 use tokio::signal::unix::Signal;
 
+pub(crate) use self::resources::raise_descriptor_limit;
 pub(crate) use self::server::{Server, node_name};
 use crate::broker::{Broker, BrokerError};
 use crate::cloudwatch::CloudWatchError;
@@ -85,6 +86,9 @@ pub(crate) enum RunError {
     /// Metrics cannot be exported.
     #[error(transparent)]
     CloudWatch(#[from] CloudWatchError),
+    /// Backups cannot reach S3.
+    #[error(transparent)]
+    Backup(#[from] crate::config::backup::BackupError),
     /// An address cannot be listened on.
     #[error(transparent)]
     Listen(#[from] ListenError),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_admin::{BackupS3, open_files_needed};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
@@ -23,6 +24,7 @@ use crate::users::{Users, UsersError};
 
 /// File descriptors needed beside those of client connections: HTTP, the log, directories.
 const OTHER_DESCRIPTORS: u64 = crate::descriptors::RESERVE_MAX + 2 * HTTP_CONNECTIONS_MAX as u64;
+const _: () = assert!(open_files_needed(0) == OTHER_DESCRIPTORS);
 
 /// The directory, files and addresses that the configuration names.
 pub(super) struct Resources {
@@ -36,6 +38,8 @@ pub(super) struct Resources {
     pub(super) collector: Option<Collector>,
     /// `None` if no metrics are exported.
     pub(super) cloudwatch: Option<Arc<Target>>,
+    /// `None` if backups to S3 are disabled.
+    pub(super) backup_s3: Option<BackupS3>,
     /// Their addresses are taken. They listen once the broker has started.
     pub(super) client_listeners: ClientListeners,
     /// These listen already.
@@ -65,6 +69,7 @@ impl Resources {
         let definitions = Definitions::read(config)?;
         let collector = Collector::new(&config.traces)?;
         let cloudwatch = Target::new(config)?;
+        let backup_s3 = crate::config::backup::s3(config)?;
         let client_listeners = ClientListeners::bind(config).await?;
         let http = listen(config, HTTP.plain.name).await?;
         let https = listen(config, HTTP.tls.name).await?;
@@ -91,6 +96,7 @@ impl Resources {
             definitions,
             collector,
             cloudwatch,
+            backup_s3,
             client_listeners,
             http,
             https,
@@ -107,17 +113,25 @@ async fn listen(config: &Config, name: &'static str) -> Result<Vec<TcpListener>,
 }
 
 /// Raises the limit of open files as far as the system allows, and warns if that is too little.
-fn raise_descriptor_limit(connections_max: u32) {
+pub(crate) fn raise_descriptor_limit(connections_max: u32) {
     if let Err(error) = isthmus_platform::raise_descriptor_limit() {
         tracing::debug!(%error, "cannot raise the open file limit");
     }
-    let wanted = u64::from(connections_max) + OTHER_DESCRIPTORS;
-    if let Some(open_files) = getrlimit(Resource::Nofile).current.filter(|open| *open < wanted) {
+    let wanted = open_files_needed(connections_max.into());
+    let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let connections = open_files.saturating_sub(OTHER_DESCRIPTORS);
+    if open_files < wanted {
         tracing::warn!(
             open_files,
             wanted,
             "the open file limit is too low for limits.connections_max; raise it (ulimit -n, \
              LimitNOFILE)"
+        );
+    } else if connections < connections_max.into() {
+        tracing::info!(
+            open_files,
+            connections,
+            "the open file limit allows fewer connections than limits.connections_max"
         );
     }
 }

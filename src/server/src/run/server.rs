@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::{AuditRetention, Status};
+use isthmus_admin::{AuditRetention, Status, TrashLimits};
 use isthmus_bridge::Bridges;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{HandOverError, ServiceRunner};
@@ -129,6 +129,13 @@ impl Server {
         let audit_log_writer = Arc::clone(&management.api).audit_log_writer(retention);
         management.set_broker(&broker);
         leader_services.start(audit_log_writer);
+        let api = || Arc::clone(&management.api);
+        let trash =
+            TrashLimits { retention: config.trash.retention.0, bytes: config.trash.bytes_max.0 };
+        leader_services.start(api().trash_keeper(trash));
+        leader_services
+            .start(api().backup_scheduler(config.data_dir().to_owned(), resources.backup_s3));
+        leader_services.start(api().alert_publisher());
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
         }

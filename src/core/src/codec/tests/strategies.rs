@@ -268,6 +268,12 @@ fn fact() -> impl Strategy<Value = Fact> {
         (id(), number(), number().prop_map(IdSalt))
             .prop_map(|(queue, end, salt)| Fact::EarlierSalt { queue, end, salt }),
         id().prop_map(Fact::NextQueue),
+        (id(), number(), number(), id()).prop_map(|(queue, first, len, to)| Fact::Trash {
+            queue,
+            first,
+            len,
+            to
+        }),
         (id(), number()).prop_map(|(queue, below)| Fact::Watermark { queue, below }),
         (id(), stream_change().prop_map(Box::new))
             .prop_map(|(queue, change)| Fact::Stream { queue, change }),

@@ -140,6 +140,7 @@ impl Dispatcher {
             self.clean_up_deleted_queues();
         }
         self.cleanup.departing.remove(&id);
+        self.catalog.take_trash_record(id);
         let is_interrupted = self.sessions.interrupted.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
         self.stats.traffic.forget_session(session.protocol);

@@ -301,6 +301,10 @@ impl Dispatcher {
         match op {
             ManageOp::Purge { queue } => self.deliverer().purge(ledger, id, token, &queue, false),
             ManageOp::PurgeAll { queue } => self.deliverer().purge(ledger, id, token, &queue, true),
+            ManageOp::UseTrash { record } => {
+                let result = self.declarations().use_trash(ledger, id, record);
+                self.sessions.answer(&mut self.turn, id, token, result);
+            }
             ManageOp::Transfer(transfer) => self.deliverer().transfer(ledger, id, token, transfer),
             ManageOp::Set { key, value } => {
                 self.declarations().set_setting(ledger, id, token, key, value)

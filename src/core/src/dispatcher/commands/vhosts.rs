@@ -96,6 +96,10 @@ impl Dispatcher {
     fn remove_vhost(&mut self, name: &Arc<str>) -> bool {
         let left = self.catalog.topology().all_queues(name).unwrap_or_default();
         for id in left.into_iter().map(|queue| queue.id).collect::<Vec<_>>() {
+            // An unfinished deletion must not add to the trash of this virtual host.
+            if let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.rare().is_some()) {
+                queue.rare_mut().trash_record = None;
+            }
             self.topology_editor().remove_queue(id);
             self.clean_up_deleted_queues();
         }

@@ -1,11 +1,14 @@
 //! Purging queues, over several turns if there is much to drop.
 
-use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Token};
+use std::sync::Arc;
+
+use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Table, Token};
 
 use super::Deliverer;
 use crate::Ledger;
-use crate::dispatcher::queues::Exit;
+use crate::dispatcher::queues::{Exit, Removal};
 use crate::dispatcher::sessions::{Request, ResumeOn};
+use crate::dispatcher::topology::NewItem;
 
 const PURGED: Exit = Exit::Discarded(DiscardReason::Purged);
 
@@ -22,6 +25,9 @@ pub(crate) struct PurgeProgress {
     takes_all: bool,
     /// Whether it has waited for messages that were on their way through the log.
     has_waited: bool,
+    /// The record for the trash, until the first stored message creates its item.
+    record: Option<Table>,
+    trash: Option<NewItem>,
 }
 
 impl Deliverer<'_> {
@@ -38,7 +44,17 @@ impl Deliverer<'_> {
             Ok((queue, _)) => {
                 let end = self.queues.get(queue).map_or(0, |queue| queue.next);
                 let (count, has_waited) = (0, false);
-                let purge = PurgeProgress { token, queue, end, count, takes_all, has_waited };
+                let (record, trash) = (self.catalog.take_trash_record(session), None);
+                let purge = PurgeProgress {
+                    token,
+                    queue,
+                    end,
+                    count,
+                    takes_all,
+                    has_waited,
+                    record,
+                    trash,
+                };
                 let purge = Box::new(purge);
                 match takes_all {
                     true => self.continue_purge_all(ledger, session, purge),
@@ -87,11 +103,30 @@ impl Deliverer<'_> {
             };
             self.turn.budget.add_steps(1);
             purge.count += len;
-            self.queues.remove_messages(self.turn, self.stats, PURGED.of(id, first, len));
+            let is_logged = self.move_to_trash(&mut purge, first, len);
+            let removal = Removal { is_logged, ..PURGED.of(id, first, len) };
+            self.queues.remove_messages(self.turn, self.stats, removal);
+        }
+        if let Some(effect) = purge.trash.take().and_then(|trash| trash.finish(self.turn)) {
+            self.queues.apply(ledger, effect);
         }
         self.sessions.follow_facts_since(self.turn, mark, session);
         self.stats.update_queue(self.turn, self.queues, id);
         self.finish_purge(session, &purge, facts);
+    }
+
+    /// Keeps a run of messages if it is stored and the purge uses the trash. Returns whether it did.
+    fn move_to_trash(&mut self, purge: &mut PurgeProgress, first: Sequence, len: u64) -> bool {
+        let stored = self.queues.get(purge.queue);
+        let stored = stored.filter(|it| it.is_durable() && it.volatile().run(first).is_none());
+        let Some(queue) = stored else { return false };
+        if let Some(record) = purge.record.take() {
+            let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+            purge.trash = self.declarations().topology_editor().open_trash(&vhost, &name, record);
+        }
+        let Some(trash) = &mut purge.trash else { return false };
+        trash.add(self.turn, purge.queue, first, len);
+        true
     }
 
     /// As [`Deliverer::continue_purge`], including in-flight messages. Uncommitted ones are dropped

@@ -59,9 +59,9 @@ fn host(address: IpAddr) -> Value {
     Value::String(format!("{{{parts}}}"))
 }
 
-/// The name of a direct reply queue is a secret, and holding queues are not listed anywhere.
+/// The name of a direct reply queue is a secret.
 fn is_reported(queue: &Queue) -> bool {
-    queue.delays.is_none() && !queue.def.name.starts_with(REPLY_QUEUE_PREFIX)
+    queue.is_listed() && !queue.def.name.starts_with(REPLY_QUEUE_PREFIX)
 }
 
 fn consumer_headers(session: &Session, id: SessionId, queue: &str, tag: &str) -> Headers {

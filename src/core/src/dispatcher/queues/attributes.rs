@@ -30,6 +30,9 @@ const DYING: &str = "amq.dying";
 /// Set while an operator has paused a queue's deliveries: since when, in Unix milliseconds.
 pub const PAUSED: &str = "amq.paused";
 
+/// The attribute with [`RareState::trash_record`](super::queue::RareState::trash_record).
+pub(crate) const TRASH_RECORD: &str = "amq.trash";
+
 /// Whether the log says that a queue is dying.
 pub(crate) fn is_dying(set: &Table) -> bool {
     set.get(DYING).is_some()
@@ -61,7 +64,9 @@ fn check(set: &Table) -> Result<(), CommandError> {
                 return wrong(name, "an integer of 0 or more");
             }
             PAUSED if value.as_i64().is_none() => return wrong(name, "a time in milliseconds"),
-            DYING | EARLIER_TTLS | POLICY_TTL => return wrong(name, "left to the broker"),
+            DYING | EARLIER_TTLS | POLICY_TTL | TRASH_RECORD => {
+                return wrong(name, "left to the broker");
+            }
             _ => {}
         }
     }
@@ -103,6 +108,9 @@ impl Queue {
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
         rare.is_paused = set.get(PAUSED).is_some();
+        if let Some(Value::Map(record)) = set.get(TRASH_RECORD) {
+            rare.trash_record = Some(Arc::new(record.clone()));
+        }
         rare.ttls = LoggedTtls::of(set);
         rare.delay_ms = delay_ms_of(set);
         let size = set.get(MESSAGE_SIZE).and_then(Value::as_str).and_then(|text| text.parse().ok());
@@ -159,6 +167,9 @@ impl Queues {
         let Some(queue) = self.table.get(&id).filter(|queue| queue.is_durable()) else { return };
         let mut set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
         set.0.push((DYING.to_owned(), Value::Bool(true)));
+        if let Some(record) = queue.rare().and_then(|rare| rare.trash_record.as_deref()) {
+            set.0.push((TRASH_RECORD.to_owned(), Value::Map(record.clone())));
+        }
         let attributes = Arc::new(set);
         turn.proposals.add(Fact::QueueAttributes { id, attributes }, ATTRIBUTES_BYTES);
     }

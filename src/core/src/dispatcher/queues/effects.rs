@@ -30,6 +30,8 @@ pub(crate) enum QueueEffect {
     Serve { queue: QueueId },
     /// The oldest messages of a stream are gone.
     Trimmed { queue: QueueId },
+    /// An item of the trash has all its messages.
+    Trashed { queue: QueueId },
     /// The ledger has these annotations of a message.
     Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
 }
@@ -72,6 +74,12 @@ impl Queues {
             QueueEffect::Trimmed { queue } => {
                 if let Some(stream) = self.table.get_mut(&queue).and_then(|q| q.stream_mut()) {
                     stream.end_trim();
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::Trashed { queue } => {
+                if let Some((trash, stored)) = self.table.get_mut(&queue).zip(ledger.queue(queue)) {
+                    trash.recover(stored);
                     self.mark_dirty(queue);
                 }
             }

@@ -30,7 +30,7 @@ pub(crate) struct Removal {
     pub(crate) first: Sequence,
     pub(crate) len: u64,
     pub(crate) exit: Exit,
-    /// Whether a move in the log already removes them.
+    /// Whether another fact already removes them.
     pub(crate) is_logged: bool,
 }
 

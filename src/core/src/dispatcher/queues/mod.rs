@@ -54,7 +54,7 @@ use crate::groups::Groups;
 
 pub(crate) use self::annotations::bytes_within_limits;
 pub use self::attributes::PAUSED;
-pub(crate) use self::attributes::check_attributes;
+pub(crate) use self::attributes::{TRASH_RECORD, check_attributes};
 pub use self::browsing::SEARCHES;
 pub(crate) use self::browsing::{Next, is_search};
 pub(crate) use self::checkouts::{Checkout, Holder};

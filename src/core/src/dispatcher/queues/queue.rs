@@ -5,7 +5,7 @@ mod consumers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isthmus_model::internal::Internal;
+use isthmus_model::internal::{Internal, TRASH_PREFIX};
 use isthmus_model::{
     Behaviour, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
     SharedFilter, Table, Time,
@@ -182,6 +182,11 @@ pub(crate) struct RareState {
     pub(crate) attributes: Option<Arc<Table>>,
     /// See [`PAUSED`](super::PAUSED).
     pub(super) is_paused: bool,
+    /// Whether it is an item of the trash.
+    is_trash: bool,
+    /// The record of that item. In any other queue, the record of the item that it becomes when its
+    /// deletion is complete.
+    pub(crate) trash_record: Option<Arc<Table>>,
     /// If messages are taken from it by leases, or hidden in it.
     pub(crate) leased: Option<Box<Leased>>,
     /// If groups stay with their consumers.
@@ -211,7 +216,10 @@ pub(crate) struct RareState {
 impl Queue {
     pub(crate) fn new(vhost: &Arc<str>, def: Arc<QueueDef>, id: QueueId, turn: &Turn) -> Queue {
         let stream = def.is_stream().then(|| Stream::new(&def));
-        let rare = |stream| RareState { stream: Some(Box::new(stream)), ..RareState::default() };
+        let is_trash = def.name.starts_with(TRASH_PREFIX);
+        let rare = (stream.is_some() || is_trash).then(|| {
+            Box::new(RareState { stream: stream.map(Box::new), is_trash, ..RareState::default() })
+        });
         let delays = Delays::of(&def, turn.options.encodings).map(Box::new);
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
         let is_on_the_way = delays.is_some()
@@ -247,7 +255,7 @@ impl Queue {
             turns: Turns::default(),
             is_exclusive: false,
             drains: false,
-            rare: stream.map(rare).map(Box::new),
+            rare,
             had_consumer: false,
             new_from: Sequence::MAX,
             stats: None,
@@ -327,6 +335,17 @@ impl Queue {
     #[inline]
     pub(super) fn queued_keys_mut(&mut self) -> Option<&mut QueuedKeys> {
         self.rare.as_mut()?.queued_keys.as_deref_mut()
+    }
+
+    #[inline]
+    pub(crate) fn is_trash(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.is_trash)
+    }
+
+    /// False for holding queues and the trash, which lists, totals and events leave out.
+    #[inline]
+    pub(crate) fn is_listed(&self) -> bool {
+        self.delays.is_none() && !self.is_trash()
     }
 
     /// Whether it is a closed shard, which takes no more messages.
@@ -514,6 +533,10 @@ impl Queue {
 
     /// Remembers that messages of a part expire, if any does.
     fn note_ttl(&mut self, part: &Part) {
+        // Nothing expires in the trash: a restore restarts TTLs.
+        if self.is_trash() {
+            return;
+        }
         self.note_jms_ttl(part);
         if self.can_expire {
             return;

@@ -61,10 +61,7 @@ impl Queue {
     }
 
     fn can_have_watermark(&self, turn: &Turn) -> bool {
-        turn.logs_watermarks()
-            && self.is_durable()
-            && self.delays.is_none()
-            && self.stream().is_none()
+        turn.logs_watermarks() && self.is_durable() && self.is_listed() && self.stream().is_none()
     }
 
     fn delivered_below(&self) -> Sequence {

@@ -73,7 +73,7 @@ impl Routing {
 
     fn marked_for(&self, queues: &Queues, queue: QueueId) -> Option<Arc<str>> {
         let queue = queues.get(queue).filter(|_| self.logs_stamps())?;
-        Some(Arc::clone(&queue.def.name))
+        Some(queue.trashed_from().map_or_else(|| Arc::clone(&queue.def.name), Arc::from))
     }
 
     /// Lets stamps go back in time. The new salt keeps their message IDs unique.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::{DeathReason, DiscardReason};
 
 use super::{Stats, Warning};
@@ -66,6 +67,10 @@ impl Stats {
             count += rare.awaiting_pages.iter().map(|(_, len, _)| len).sum::<u64>();
         }
         let reason = if queue.rare().is_some_and(|rare| rare.has_expired) {
+            if count > 0 && queue.is_durable() && Internal::of(&queue.def).is_none() {
+                let (vhost, queue) = queue.full_name();
+                self.warnings.push(Warning::QueueExpired { vhost, queue, messages: count });
+            }
             DiscardReason::QueueExpired
         } else if queue.was_released() {
             DiscardReason::SessionEnded

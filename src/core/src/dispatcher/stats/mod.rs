@@ -127,6 +127,15 @@ pub enum Warning {
         /// Dead letters of this queue that were discarded since the term began.
         total: u64,
     },
+    /// A durable queue of an application has expired with messages in it.
+    QueueExpired {
+        /// Its virtual host.
+        vhost: Arc<str>,
+        /// Its name.
+        queue: Arc<str>,
+        /// The messages that were deleted with it.
+        messages: u64,
+    },
     /// A dead letter or delayed message asks its exchange to retain it, and was not retained: the
     /// virtual host has reached its limit.
     NotRetained {

@@ -35,7 +35,7 @@ impl Stats {
 
     /// A queue was created, or its attributes were set.
     pub(crate) fn note_defined(&mut self, queue: &Queue) {
-        if queue.is_durable() && !is_of_service(&queue.def) {
+        if queue.is_durable() && !is_of_service(&queue.def) && !queue.is_trash() {
             self.redefined.push(queue.full_name());
         }
     }

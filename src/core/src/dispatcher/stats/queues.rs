@@ -284,9 +284,9 @@ pub(crate) fn count_delivery(
 
 impl Stats {
     /// Takes the amounts of a queue into the totals, and lists it if they or its counters have
-    /// changed. Holding queues are nobody's business.
+    /// changed.
     pub(crate) fn update_queue(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
-        let Some(queue) = queues.get_mut(id).filter(|queue| queue.delays.is_none()) else {
+        let Some(queue) = queues.get_mut(id).filter(|queue| queue.is_listed()) else {
             return;
         };
         let (mut now, bytes) = (queue.amounts(), queue.volatile().unpaged_bytes());
@@ -356,8 +356,8 @@ impl Stats {
                 changes.queues.push((id, None));
                 continue;
             };
-            if let Some(stats) = &mut queue.stats
-                && queue.delays.is_none()
+            if queue.is_listed()
+                && let Some(stats) = &mut queue.stats
             {
                 stats.listed_in = 0;
                 changes.queues.push((id, Some(queue.stats())));

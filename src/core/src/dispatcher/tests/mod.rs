@@ -52,6 +52,7 @@ mod stats;
 mod streams;
 mod transaction;
 mod transfer;
+mod trash;
 mod two_phase;
 mod vhost;
 mod wills;

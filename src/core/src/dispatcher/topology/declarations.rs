@@ -74,7 +74,6 @@ impl Declarations<'_> {
         if def.is_stream() {
             check_stream(ledger, &def, by)?;
         }
-        let id = self.catalog.next_queue;
         let namesake = self.catalog.topology.queue(vhost, &def.name).ok();
         let is_replaced = |old: &&QueueEntry| {
             self.catalog.dying.contains(&old.id) || gives_way(&old.def, &def, by)
@@ -100,7 +99,7 @@ impl Declarations<'_> {
         def.options.share(&self.catalog.declared_last);
         self.catalog.declared_last = def.options.clone();
         // Routing, the queue and the log share one definition.
-        let def = Arc::new(def);
+        let (id, def) = (self.catalog.next_queue, Arc::new(def));
         let declared = match by {
             Declarer::Broker => {
                 self.catalog.topology.declare_system_queue(vhost, Arc::clone(&def), id)?

@@ -29,7 +29,6 @@ impl TopologyEditor<'_> {
     /// consumers and waiting requests.
     pub(crate) fn remove_queue(&mut self, id: QueueId) {
         let Some(mut queue) = self.queues.remove(id) else { return };
-        self.stats.counters.queues_deleted += 1;
         self.catalog.searches.queue_changed(&queue.def);
         self.catalog.deleting.remove(&id);
         self.catalog.dying.remove(&id);
@@ -37,7 +36,12 @@ impl TopologyEditor<'_> {
         let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
         self.routing.forget_queue(id);
         self.turn.budget.add_steps(DELETION_STEPS);
-        self.stats.count_deleted(&queue);
+        // The messages of the trash were counted when they were put there.
+        if !self.catalog.trash.remove(&id) {
+            self.stats.counters.queues_deleted += 1;
+            self.stats.count_deleted(&queue);
+            self.trash_deleted(&queue);
+        }
         let attributes = queue.attributes().cloned();
         self.catalog.deleted.push_back(queue);
         if let Ok(removed) = self.catalog.topology.delete_queue(&vhost, &name) {
@@ -197,6 +201,7 @@ impl Declarations<'_> {
             return refused("is not empty");
         }
         self.catalog.note_messages(queue, messages + queue.unacked());
+        self.mark_for_trash(session, id);
         self.topology_editor().remove_queue(id);
         Ok(Reply::Messages(messages))
     }
@@ -262,6 +267,7 @@ impl Declarations<'_> {
         let Ok(queue) = self.catalog.topology.queue(vhost, name).map(|entry| entry.id) else {
             return false;
         };
+        self.mark_for_trash(id, queue);
         let has_more = self.topology_editor().begin_deletion(queue);
         if has_more {
             self.catalog.deleting.insert(queue);

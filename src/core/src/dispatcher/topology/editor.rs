@@ -30,6 +30,7 @@ impl TopologyEditor<'_> {
             for entry in ledger.topology().all_queues(vhost).unwrap_or_default() {
                 let (id, def) = (entry.id, Arc::clone(&entry.def));
                 let queue = Queue::new(vhost, def, id, self.turn);
+                self.catalog.trash.extend(queue.is_trash().then_some(id));
                 if self.queues.recover(ledger, queue) {
                     self.catalog.dying.insert(id);
                 }
@@ -65,7 +66,6 @@ impl TopologyEditor<'_> {
     pub(super) fn add_queue(&mut self, vhost: &Arc<str>, def: Arc<QueueDef>) {
         let id = self.catalog.next_queue;
         self.catalog.next_queue = QueueId(id.0 + 1);
-        self.stats.counters.queues_created += 1;
         self.stats.advisories.note(vhost, || Change::Queue(id));
         self.catalog.searches.queue_changed(&def);
         if def.lifetime == Lifetime::Durable {
@@ -73,6 +73,7 @@ impl TopologyEditor<'_> {
             self.turn.proposals.add(Fact::DeclareQueue { vhost, id, def }, DECLARATION_BYTES);
         }
         let mut queue = Queue::new(vhost, def, id, self.turn);
+        self.stats.counters.queues_created += u64::from(!queue.is_trash());
         queue.set_policies(self.catalog.policies.of_queue(vhost, &queue.def));
         self.stats.note_defined(&queue);
         self.stats.events.note_new_queue(&queue);

@@ -20,11 +20,12 @@ mod queue_names;
 mod search;
 mod settings;
 mod super_streams;
+mod trash;
 mod virtual_topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use isthmus_model::{CommandError, QueueId, SessionId, SharedOptions};
+use isthmus_model::{CommandError, QueueId, SessionId, SharedOptions, Table};
 
 use self::policies::PolicyRound;
 use self::queue_names::QueueNames;
@@ -45,6 +46,8 @@ pub(crate) use self::definitions::is_of_definitions;
 pub use self::definitions::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
 pub(crate) use self::search::QueueSearch;
 pub(crate) use self::settings::SETTING_BYTES;
+pub(crate) use self::trash::NewItem;
+pub use self::trash::TrashItem;
 
 /// About how many bytes a declaration has in the log.
 pub(crate) const DECLARATION_BYTES: u64 = 256;
@@ -75,6 +78,10 @@ pub(crate) struct Catalog {
     removed_in_steps: BTreeMap<SessionId, Vec<Definition>>,
     /// Committed changes of definitions.
     changes: Vec<DefinitionChange>,
+    /// The items of the trash.
+    trash: BTreeSet<QueueId>,
+    /// The sessions whose next purge or deletion uses the trash.
+    trash_records: BTreeMap<SessionId, Table>,
 }
 
 /// Creates and deletes parts of the topology, and logs that.
@@ -116,6 +123,8 @@ impl Catalog {
             changing: None,
             removed_in_steps: BTreeMap::new(),
             changes: Vec::new(),
+            trash: BTreeSet::new(),
+            trash_records: BTreeMap::new(),
         }
     }
 

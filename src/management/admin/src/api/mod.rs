@@ -26,6 +26,7 @@ pub(crate) mod search;
 pub(crate) mod setting_rows;
 pub(crate) mod signature;
 pub(crate) mod stats;
+pub(crate) mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod view;
@@ -61,7 +62,7 @@ use crate::resources::federation::{self, Federation};
 use crate::resources::login::{Cookies, Failures};
 use crate::resources::messages::jobs;
 use crate::resources::mqtt::MqttMapping;
-use crate::resources::{encryption, queries, queues};
+use crate::resources::{alerts, backups, encryption, queries, queues, trash};
 use crate::{Metrics, Status, erased};
 
 /// The management API.
@@ -130,6 +131,9 @@ pub struct Shared {
     /// Work that goes on after its request was answered.
     pub(crate) jobs: jobs::Jobs,
     pub(crate) findings: findings::Watch,
+    pub(crate) alerts: alerts::Alerts,
+    pub(crate) backups: backups::Backups,
+    pub(crate) trash: trash::Trash,
 }
 
 pub(crate) type ApiState = axum::extract::State<Arc<Api>>;
@@ -183,6 +187,9 @@ impl Api {
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),
             findings: findings::Watch::default(),
+            alerts: alerts::Alerts::default(),
+            backups: backups::Backups::default(),
+            trash: trash::Trash::default(),
         }))
     }
 

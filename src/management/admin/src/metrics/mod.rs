@@ -28,6 +28,11 @@ pub trait Metrics: fmt::Debug + Send + Sync + 'static {
     /// The current statistics. Called once a scrape, on a thread that may block.
     fn snapshot(&self) -> Snapshot;
 
+    /// Only the alarms. It may block.
+    fn alarms(&self) -> Alarms {
+        self.snapshot().alarms
+    }
+
     /// This node's certificates, connections and settings. The caller adds the other fields.
     fn node_report(&self) -> NodeReport {
         NodeReport::default()

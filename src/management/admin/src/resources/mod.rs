@@ -1,7 +1,9 @@
 //! The resources of the management API. Each folder has the route table in its `mod.rs`, and the
 //! resource's handlers, metrics, findings and search. What they share is in [`crate::api`].
 
+pub(crate) mod alerts;
 pub(crate) mod audit_log;
+pub(crate) mod backups;
 mod blocks;
 pub(crate) mod bridges;
 pub(crate) mod cluster;
@@ -26,13 +28,16 @@ pub(crate) mod sessions;
 pub(crate) mod sns;
 mod sqs;
 pub(crate) mod streams;
+pub(crate) mod trash;
 pub(crate) mod users;
 pub(crate) mod vhosts;
 
 use crate::api::routes::Route;
 
 pub(crate) const ROUTES: &[&[Route]] = &[
+    alerts::ROUTES,
     audit_log::ROUTES,
+    backups::ROUTES,
     blocks::ROUTES,
     bridges::ROUTES,
     cluster::ROUTES,
@@ -57,6 +62,7 @@ pub(crate) const ROUTES: &[&[Route]] = &[
     sns::ROUTES,
     sqs::ROUTES,
     streams::ROUTES,
+    trash::ROUTES,
     users::ROUTES,
     vhosts::ROUTES,
 ];

@@ -7,7 +7,7 @@ use isthmus_api::jobs::{
     ActOnMessages, JobPreview, JobState, JobStatus, MessageAction, SkippedMessages,
 };
 
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
 use crate::confirm::counted;
 use crate::table::cell;
 use crate::{Broker, ManageError};
@@ -49,20 +49,34 @@ pub(super) fn redrive(broker: &Broker, queue: &str, args: &RedriveArgs) -> Resul
         broker.show(&preview, &summary(verb, &preview.to, &preview.left));
         return Ok(());
     }
-    let mut job = broker.post_for::<JobStatus>(&path, &request)?;
+    let job = wait(broker, broker.post_for(&path, &request)?)?;
+    let left = job.progress.left.as_deref().unwrap_or_default();
+    broker.show(&job, &summary("moved", job.progress.done_to.iter().flatten(), left));
+    outcome(&job, if args.to.is_some() { "move" } else { "redrive" })
+}
+
+/// The job once it has ended.
+pub(crate) fn wait(
+    broker: &Broker,
+    mut job: Reply<JobStatus>,
+) -> Result<Reply<JobStatus>, ManageError> {
     while matches!(job.state, JobState::Running | JobState::Stopping) {
         std::thread::sleep(POLL_INTERVAL);
         job = broker.get(&format!("/api/jobs/{}", segment(&job.id)))?;
     }
+    Ok(job)
+}
+
+/// Fails unless the job has moved all its messages.
+pub(crate) fn outcome(job: &JobStatus, operation: &'static str) -> Result<(), ManageError> {
     let left = job.progress.left.as_deref().unwrap_or_default();
-    broker.show(&job, &summary("moved", job.progress.done_to.iter().flatten(), left));
     let reason = match (job.state, &job.reason) {
         (JobState::Done, _) if left.is_empty() => return Ok(()),
         (JobState::Done, _) => "some messages remain".to_owned(),
         (_, Some(reason)) => cell(reason),
         (_, None) => "it was stopped".to_owned(),
     };
-    Err(ManageError::Redrive(reason))
+    Err(ManageError::Incomplete(operation, reason))
 }
 
 fn summary<'j>(

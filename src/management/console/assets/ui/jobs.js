@@ -15,14 +15,14 @@ const DONE = { delete: 'Deleted', move: 'Moved', copy: 'Copied', return: 'Redrov
 /** @param {Api.JobStatus} job */
 const isOver = ({ state }) => state !== 'running' && state !== 'stopping'
 
-/** @param {Api.JobStatus} job */
-function result(job) {
+/** @param {Api.JobStatus} job @param {string} done */
+function result(job, done) {
   const targets = Object.entries(job.done_to ?? {})
   const where = targets.length > 1 ? `: ${targets.map(([queue, n]) => `${count(n)} to ${queue}`).join(', ')}`
     : targets.length > 0 ? ` to ${targets[0][0]}` : ''
   const end = job.state === 'stopped' ? ' The job was stopped.'
     : job.state === 'failed' ? ` The job failed: ${job.reason}.` : ''
-  return `${DONE[job.do]} ${counted(job.done, 'message')}${where}.${end}`
+  return `${done} ${counted(job.done, 'message')}${where}.${end}`
 }
 
 /** The messages that a job leaves where they are, and why. @param {Api.SkippedMessages[]} left */
@@ -33,17 +33,18 @@ export const skipped = (left) => left.length === 0 ? null : el('ul', {}, ...left
  * Shows a job until it is over. One that has succeeded at once is only announced.
  * @param {Api.JobStatus} job
  * @param {() => void} onChange called now, and again when a running job ends or its dialog is closed
+ * @param {{ title?: string, done?: string }} [words] replace those of the job's action
  */
-export function follow(job, onChange) {
+export function follow(job, onChange, { title = TITLES[job.do], done = DONE[job.do] } = {}) {
   onChange()
-  if (job.state === 'done' && !job.left?.length) return announce(result(job))
+  if (job.state === 'done' && !job.left?.length) return announce(result(job, done))
   const bar = el('progress', { 'aria-label': 'Progress' })
   const [words, left] = [el('p', { role: 'status' }), el('div')]
   const stop = button('Stop', async () => {
     stop.disabled = true
     await change('DELETE', path`jobs/${job.id}`)
   })
-  const dialog = inform({ title: TITLES[job.do], content: [bar, words, left] })
+  const dialog = inform({ title, content: [bar, words, left] })
   dialog.querySelector('.buttons')?.prepend(stop)
 
   /** @param {Api.JobStatus} now */
@@ -51,7 +52,7 @@ export function follow(job, onChange) {
     bar.hidden = stop.hidden = isOver(now)
     bar.max = Math.max(1, now.messages)
     bar.value = Math.min(now.messages, now.looked_at ?? 0)
-    setText(words, isOver(now) ? result(now) : `${count(now.done)} done so far. The job continues if you close this dialog.`)
+    setText(words, isOver(now) ? result(now, done) : `${count(now.done)} done so far. The job continues if you close this dialog.`)
     left.hidden = !isOver(now) || !now.left?.length
     fill(left, skipped(now.left ?? []))
   }

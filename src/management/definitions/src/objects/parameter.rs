@@ -1,9 +1,12 @@
 //! Parameters of virtual hosts, and global parameters.
 
+use isthmus_api::alerts::AlertTopic;
+use isthmus_api::backup::BackupSchedule;
 use isthmus_api::policies::{GlobalParameter, Parameter};
 use isthmus_broker::Settings;
 use isthmus_model::block::BlockTarget;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::Error;
@@ -49,10 +52,19 @@ pub fn is_federation(component: &str) -> bool {
 /// Checks the value of a global parameter that the broker itself reads.
 ///
 /// # Errors
-/// If the name of the cluster is not a short, printable string, or a block is invalid.
+/// If the name of the cluster is not a short, printable string, or a block, the backup schedule or
+/// the alert topic is invalid.
 pub fn check_global(name: &str, value: &Value) -> Result<(), Error> {
     if let Some(target) = BlockTarget::of(&SettingKey::global(SettingKind::GlobalParameter, name)) {
         return target.check(&table(value.clone())).map_err(Error::Invalid);
+    }
+    let invalid = |why: &dyn std::fmt::Display| Error::Invalid(format!("{name}: {why}"));
+    if name == BackupSchedule::PARAMETER {
+        let schedule = BackupSchedule::deserialize(value).map_err(|why| invalid(&why))?;
+        return schedule.check().map(drop).map_err(|why| invalid(&why));
+    }
+    if name == AlertTopic::PARAMETER {
+        return AlertTopic::deserialize(value).map(drop).map_err(|why| invalid(&why));
     }
     let is_valid = |text: &str| {
         let is_printable = !text.trim().is_empty() && !text.contains(char::is_control);

@@ -1,11 +1,14 @@
-// On-call tasks in the web console: find a message, pause a queue, and see what a change would delete.
+// On-call tasks in the web console: find a message, pause a queue, preview and undo a change, and run unattended.
 
 import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 
 import amqplib from 'amqplib'
 
-import { MARKUP, PORTS, checkPage, open, session } from '../console.js'
+import { MARKUP, PORTS, api, checkPage, open, session } from '../console.js'
 
 const ui = session()
 const press = (name, within = ui.page) => within.getByRole('button', { name, exact: true }).first().click()
@@ -23,7 +26,7 @@ async function filled(t, queue, bodies) {
   t.after(() => connection.close())
   const channel = await connection.createConfirmChannel()
   await channel.assertQueue(queue)
-  for (const body of bodies) channel.sendToQueue(queue, Buffer.from(body))
+  for (const body of bodies) channel.sendToQueue(queue, Buffer.from(body), { persistent: true })
   await channel.waitForConfirms()
   return channel
 }
@@ -76,4 +79,72 @@ test('a policy that deletes messages must be confirmed, and the audit log has it
   await ui.page.locator('tbody tr', { hasText: 'short' }).getByRole('button', { name: 'Details' }).click()
   await ui.dialog.getByText(/max-length.*2/).waitFor()
   await checkPage(ui.page)
+})
+
+test('task: undo the deletion of a queue', async (t) => {
+  const channel = await filled(t, 'refunds', ['one', 'two'])
+  await open(ui.page, 'queues/%2F/refunds')
+  await press('Delete queue')
+  await sees('an administrator can restore the queue')
+  await input('Type “refunds” to confirm').fill('refunds')
+  await checkPage(ui.page)
+  await submit('Delete')
+  await ui.page.getByRole('link', { name: 'Trash' }).click()
+  await ui.page.locator('tbody tr', { hasText: /refunds.*deleted.*2/ }).waitFor()
+  await checkPage(ui.page)
+  await press('Restore refunds')
+  await checkPage(ui.page)
+  await submit('Restore')
+  await sees('Restored 2 messages to refunds')
+  assert.equal((await channel.checkQueue('refunds')).messageCount, 2)
+
+  await open(ui.page, 'queues/%2F/refunds')
+  await press('Purge')
+  await input('Delete permanently').check()
+  await input('Type “refunds” to confirm').fill('refunds')
+  await submit('Purge')
+  await open(ui.page, 'queues/trash')
+  await sees('The trash is empty')
+})
+
+test('task: schedule backups', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'backups-'))
+  t.after(() => rmSync(directory, { recursive: true }))
+  await open(ui.page, 'cluster?tab=backups')
+  await press('Set schedule')
+  await input('Destination').fill(directory)
+  await checkPage(ui.page)
+  await submit('Save')
+  await sees(`${directory}/isthmus-`)
+  await checkPage(ui.page)
+  assert.equal(readdirSync(directory).length, 1)
+  await press('Disable scheduled backups')
+  await submit('Disable')
+  await sees('No backups are scheduled')
+})
+
+test('task: get alerts without Prometheus, and mute one', async (t) => {
+  await filled(t, 'reports', ['one'])
+  await api(ui.base, 'PUT', 'topics/%2F/operations', {})
+  await api(ui.base, 'PUT', 'queues/%2F/reports/pause')
+  await open(ui.page, 'cluster?tab=alerts')
+  await press('Set topic')
+  await input('Topic').fill('operations')
+  await checkPage(ui.page)
+  await submit('Save')
+  await press('Send test alert')
+  await sees('Test alert published.')
+
+  await open(ui.page, 'overview')
+  await ui.page.getByRole('button', { name: /^Mute: .*reports/ }).click()
+  await input('Reason').fill(MARKUP)
+  await submit('Mute')
+  await sees('muted until')
+  await checkPage(ui.page)
+  await open(ui.page, 'cluster?tab=alerts')
+  await sees('queue_paused')
+  await checkPage(ui.page)
+  await press('Unmute queue_paused')
+  await submit('Unmute')
+  await sees('No muted findings')
 })

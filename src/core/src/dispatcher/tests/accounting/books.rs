@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isthmus_model::internal::TRASH_PREFIX;
 use isthmus_model::{
     Batch, Behaviour, DeathReason, DiscardReason, Outcome, QueueDef, QueueId, Sequence, SettingKey,
     SettingKind, Table,
@@ -64,6 +65,8 @@ pub(super) struct Account {
     pub(super) copies: BTreeMap<Sequence, StoredCopy>,
     created_ms: u64,
     pub(super) is_deletion_requested: bool,
+    /// Whether that deletion uses the trash.
+    pub(super) must_keep: bool,
     /// The messages below were in the queue when it was last purged.
     pub(super) purged_below: Sequence,
     /// How many messages it had when the term began, and how many have left since.
@@ -223,6 +226,7 @@ impl Books {
                 copies: BTreeMap::new(),
                 created_ms: now_ms,
                 is_deletion_requested: false,
+                must_keep: false,
                 purged_below: 0,
                 opening: 0,
                 removed: 0,
@@ -272,6 +276,9 @@ impl Books {
         };
         assert!(!(must_arrive && self.term.is_disk_full), "{exit:?} writes to a full disk");
         self.exits.insert(format!("{exit:?}"));
+        if exit == Exit::Transferred && account.def.name.starts_with(TRASH_PREFIX) {
+            self.exits.insert("Restored".to_owned());
+        }
         let copy = self.accounts.get_mut(&id).unwrap().copies.get_mut(&sequence).unwrap();
         (copy.exit, copy.must_arrive) = (Some(exit), must_arrive);
     }
@@ -385,6 +392,20 @@ impl Books {
                 Fact::Settle { queue, first, len } => {
                     left.extend((*first..first + len).map(|sequence| self.take(*queue, sequence)))
                 }
+                Fact::Trash { queue, first, len, to } => {
+                    let account = self.accounts.get_mut(queue).unwrap();
+                    let is_deleted = account.is_deletion_requested;
+                    for (at, old) in account.copies.extract_if(*first..first + len, |_, _| true) {
+                        let is_purged = old.exit == Some(Exit::Discarded(DiscardReason::Purged));
+                        assert!(is_purged || is_deleted, "nothing permits trashing {old:?}");
+                        added.push((*to, at, new(old.message, now_ms)));
+                        self.exits.insert("Trashed".to_owned());
+                    }
+                    match self.accounts.get_mut(to) {
+                        Some(trash) => trash.opening += added.len() as u64,
+                        None => added.clear(),
+                    }
+                }
                 Fact::Count { queue, first, len } => {
                     let copies = &mut self.accounts.get_mut(queue).unwrap().copies;
                     copies.range_mut(*first..first + len).for_each(|(_, copy)| copy.failures += 1);
@@ -428,7 +449,10 @@ impl Books {
             || account.def.auto_delete
             || expiries.any(|ms| account.created_ms + ms <= now_ms);
         assert!(is_permitted || account.copies.is_empty(), "nothing permits deleting {account:?}");
-        self.term.deleted_with_queues += account.copies.len() as u64;
+        assert!(!account.must_keep || account.copies.is_empty(), "the trash lacks {account:?}");
+        if !account.def.name.starts_with(TRASH_PREFIX) {
+            self.term.deleted_with_queues += account.copies.len() as u64;
+        }
     }
 
     /// Forgets what was not committed, and compares the rest with the recovered ledger.
@@ -451,6 +475,7 @@ impl Books {
             }
             (account.opening, account.removed) = (account.copies.len() as u64, 0);
             (account.is_deletion_requested, account.purged_below) = (false, 0);
+            account.must_keep = false;
             true
         });
         // The IDs of queues that were not stored are used again.

@@ -26,7 +26,9 @@ impl World {
         for queue in self.rig.dispatcher.queues.iter() {
             let (account, stats, name) =
                 (&self.books.accounts[&queue.id], queue.stats(), &queue.def.name);
-            (ready, unacked) = (ready + stats.ready, unacked + stats.unacked);
+            if !queue.is_trash() {
+                (ready, unacked) = (ready + stats.ready, unacked + stats.unacked);
+            }
             if queue.stream().is_some() {
                 continue;
             }
@@ -169,12 +171,13 @@ impl World {
         for _ in 0..8 {
             self.rig.advance_ms(1100);
             self.run();
-            for status in self.rig.dispatcher.queue_statuses() {
-                if !status.def.is_stream() && status.consumers == 0 {
-                    let attach = taking(self.rig.token().0, &status.name);
-                    self.client(CLIENTS[0]).auto_ack.insert(attach.consumer);
-                    self.rig.attach(CLIENTS[0], attach);
-                }
+            let mut idle = self.rig.dispatcher.queue_statuses();
+            idle.retain(|status| !status.def.is_stream() && status.consumers == 0);
+            let trash = self.rig.dispatcher.trash(&self.rig.ledger).into_iter();
+            for name in idle.into_iter().map(|it| it.name).chain(trash.map(|it| it.name)) {
+                let attach = taking(self.rig.token().0, &name);
+                self.client(CLIENTS[0]).auto_ack.insert(attach.consumer);
+                self.rig.attach(CLIENTS[0], attach);
             }
             self.dispatch();
             while self.client(CLIENTS[0]).unread_bytes > 0

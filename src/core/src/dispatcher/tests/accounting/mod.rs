@@ -20,7 +20,7 @@ use isthmus_test_support::seeds::{Announce, seeds};
 
 use self::books::Books;
 use self::config::Random;
-use self::operations::{Client, OPERATIONS, Work};
+use self::operations::{Client, OPERATIONS, TRASH_OPERATIONS, Work};
 use super::rig::*;
 use crate::testing::{Fault, cases};
 use crate::{Fact, HandoverOptions, Output};
@@ -46,6 +46,8 @@ struct World {
     /// Whether a queue has waited for a page or its watermark, so that others could go first.
     has_stalled: bool,
     holds_moves: bool,
+    /// Whether purges and deletions may use the trash.
+    has_trash: bool,
     is_verbose: bool,
 }
 
@@ -81,6 +83,7 @@ impl World {
             served: BTreeSet::new(),
             has_stalled: false,
             holds_moves: false,
+            has_trash: seed.is_multiple_of(2),
             is_verbose: std::env::var_os("ISTHMUS_SEED").is_some(),
         };
         world.connect_all();
@@ -221,7 +224,8 @@ fn run(seed: u64) -> BTreeSet<String> {
     let mut world = World::new(seed);
     // Leaving operations out reaches states that an even mix would keep cleaning up.
     let mut mix = Vec::new();
-    for (name, weight, operation) in OPERATIONS {
+    let of_trash = if world.has_trash { TRASH_OPERATIONS } else { &[] };
+    for (name, weight, operation) in OPERATIONS.iter().chain(of_trash) {
         let factor = world.random.pick(&[usize::from(*name == "publish"), 1, 1, 3]);
         mix.extend(std::iter::repeat_n((name, operation), weight * factor));
     }
@@ -243,7 +247,8 @@ fn every_stored_message_is_accounted_for() {
     let is_single = seeds.end - seeds.start == 1;
     let exits: BTreeSet<String> = seeds.flat_map(run).collect();
     let mut expected = Vec::from(
-        ["Acknowledged", "AutoAcknowledged", "Transferred", "Released"].map(String::from),
+        ["Acknowledged", "AutoAcknowledged", "Transferred", "Released", "Trashed", "Restored"]
+            .map(String::from),
     );
     expected.extend(
         ["Purged", "Deleted", "Replaced", "Retention"].map(|it| format!("Discarded({it})")),

@@ -54,6 +54,9 @@ pub(super) const OPERATIONS: &[(&str, usize, Operation)] = &[
     }),
 ];
 
+pub(super) const TRASH_OPERATIONS: &[(&str, usize, Operation)] =
+    &[("restore", 6, World::begin_restore), ("evict", 1, World::evict)];
+
 #[derive(Default)]
 pub(super) struct Client {
     consumers: Vec<u64>,
@@ -372,6 +375,7 @@ impl World {
             ManageOp::PurgeAll { queue }
         };
         self.trace(&op);
+        self.may_use_trash(name);
         self.purges.insert(self.rig.manage(name, op));
     }
 
@@ -379,8 +383,37 @@ impl World {
         let Some(status) = self.rig.find_status(self.random.pick(&QUEUES)) else { return };
         let name = self.operator();
         self.trace(&status.name);
-        self.books.accounts.get_mut(&status.id).unwrap().is_deletion_requested = true;
+        let must_keep = self.may_use_trash(name);
+        let account = self.books.accounts.get_mut(&status.id).unwrap();
+        account.must_keep = must_keep && (account.must_keep || !account.is_deletion_requested);
+        account.is_deletion_requested = true;
         self.rig.delete(name, &status.name);
+    }
+
+    fn may_use_trash(&mut self, name: &str) -> bool {
+        let uses_trash = self.has_trash && self.random.percent(80);
+        if uses_trash {
+            self.trace("use the trash");
+            self.rig.use_trash(name);
+        }
+        uses_trash
+    }
+
+    /// A client takes messages from the trash, which it may then transfer.
+    fn begin_restore(&mut self) {
+        let Some(item) = self.rig.dispatcher.trash(&self.rig.ledger).pop() else { return };
+        let (name, id) = (self.random.pick(&CLIENTS), self.rig.token().0);
+        self.client(name).consumers.push(id);
+        self.rig.attach(name, prefetching(id, &item.name, 3));
+    }
+
+    fn evict(&mut self) {
+        let Some(item) = self.rig.dispatcher.trash(&self.rig.ledger).into_iter().next() else {
+            return;
+        };
+        let name = self.operator();
+        self.books.accounts.get_mut(&item.id).unwrap().is_deletion_requested = true;
+        self.rig.delete(name, &item.name);
     }
 
     pub(super) fn declare_missing(&mut self) {

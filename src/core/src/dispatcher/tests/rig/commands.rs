@@ -34,6 +34,10 @@ impl Rig {
         self.topology(name, change)
     }
 
+    pub(crate) fn use_trash(&mut self, name: &str) -> Token {
+        self.manage(name, ManageOp::UseTrash { record: Table::default() })
+    }
+
     pub(crate) fn purge(&mut self, name: &str, queue: &str) -> Token {
         self.manage(name, ManageOp::Purge { queue: queue.into() })
     }

@@ -38,7 +38,7 @@ impl Filter {
 }
 
 /// The kind, virtual host and name of an object.
-fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
+pub(crate) fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
     let (kind, (vhost, name)) = match about {
         About::Broker => return ("node", None, None),
         About::Node(name) => return ("node", None, name.as_deref()),
@@ -93,7 +93,7 @@ impl Viewer {
         }
     }
 
-    fn show(&self, finding: &Finding, since: u64) -> health::Finding {
+    fn show(&self, finding: &Finding, since: u64, muted_until: Option<u64>) -> health::Finding {
         let reason = match finding.detail.as_ref().filter(|_| self.is_administrator) {
             Some(detail) => format!("{} {detail}", finding.reason),
             None => finding.reason.clone(),
@@ -108,11 +108,12 @@ impl Viewer {
             about: subject(&finding.about),
             related: related.map(subject).collect(),
             since,
+            muted_until,
         }
     }
 }
 
-fn subject(about: &About) -> FindingSubject {
+pub(crate) fn subject(about: &About) -> FindingSubject {
     let (kind, vhost, name) = parts(about);
     FindingSubject {
         kind: kind.to_owned(),
@@ -135,16 +136,18 @@ pub(crate) async fn list(
     };
     let report = api.report().await?;
     let (mut listed, mut omitted) = (Vec::new(), 0_u64);
-    let mut of_kind: HashMap<Kind, usize> = HashMap::new();
+    // Muted findings must not displace the others of their kind.
+    let mut of_kind: HashMap<(Kind, bool), usize> = HashMap::new();
     for (finding, since) in report.findings.iter().filter(|(one, _)| viewer.sees(&one.about)) {
         let mut objects = std::iter::once(&finding.about).chain(&finding.related);
         if !objects.any(|about| viewer.sees(about) && filter.matches(about)) {
             continue;
         }
-        let count = of_kind.entry(finding.kind).or_default();
+        let muted_until = report.muted_until(finding);
+        let count = of_kind.entry((finding.kind, muted_until.is_some())).or_default();
         *count += 1;
         if *count <= LISTED_MAX {
-            listed.push(viewer.show(finding, *since));
+            listed.push(viewer.show(finding, *since, muted_until));
         } else {
             omitted += 1;
         }

@@ -14,9 +14,18 @@ impl Api {
         let report = self.findings.latest();
         let mut counts: BTreeMap<_, u64> =
             Kind::ALL.iter().map(|kind| ((*kind, kind.severity()), 0)).collect();
+        let mut muted = 0_u64;
         for (finding, _) in &report.findings {
-            *counts.entry((finding.kind, finding.severity)).or_default() += 1;
+            match report.muted_until(finding) {
+                Some(_) => muted += 1,
+                None => *counts.entry((finding.kind, finding.severity)).or_default() += 1,
+            }
         }
+        page.gauge(
+            "isthmus_muted_findings",
+            "Findings that isthmus_findings omits because they are muted",
+            muted,
+        );
         let name = "isthmus_findings";
         page.family(name, Type::Gauge, "Current health findings, by kind and severity");
         for ((kind, severity), count) in counts {

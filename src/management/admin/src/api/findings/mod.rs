@@ -5,7 +5,7 @@
 //! Each resource has its own checks, which keep what they need from earlier evaluations.
 
 pub(crate) mod finding;
-pub(super) mod list;
+pub(crate) mod list;
 mod metrics;
 pub(crate) mod trend;
 pub(crate) mod words;
@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use isthmus_api::alerts::FindingMute;
 use isthmus_model::now_ms;
 
 use self::finding::{About, Finding, Kind, Name};
@@ -25,8 +26,8 @@ use super::{Api, ApiError};
 use crate::resources::cluster::{self, nodes};
 use crate::resources::federation::{self, buffers, links};
 use crate::resources::{
-    bridges, connections, encryption, firehose, kinesis, mqtt, overview, policies, queries, queues,
-    sns, streams,
+    alerts, backups, bridges, connections, encryption, firehose, kinesis, mqtt, overview, policies,
+    queries, queues, sns, streams,
 };
 
 /// The time between evaluations while nobody asks.
@@ -68,12 +69,22 @@ struct State {
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, Default)]
-struct Report {
+pub(crate) struct Report {
+    /// False if the evaluation has failed, as it does on a standby.
+    pub(crate) is_valid: bool,
     /// The most severe first, each with its onset in milliseconds since 1970.
-    findings: Vec<(Finding, u64)>,
+    pub(crate) findings: Vec<(Finding, u64)>,
+    mutes: Vec<FindingMute>,
     bridges: bridges::findings::Totals,
     deliveries: firehose::findings::Totals,
     links: federation::findings::Totals,
+}
+
+impl Report {
+    pub(crate) fn muted_until(&self, finding: &Finding) -> Option<u64> {
+        let mutes = self.mutes.iter().filter(|mute| alerts::mutes::covers(mute, finding));
+        mutes.map(|mute| mute.until).max()
+    }
 }
 
 /// Since when each condition has held without interruption.
@@ -104,7 +115,7 @@ impl Watch {
         self.state.lock().await.requested_at = None;
     }
 
-    fn latest(&self) -> Arc<Report> {
+    pub(crate) fn latest(&self) -> Arc<Report> {
         Arc::clone(&self.latest.lock())
     }
 }
@@ -158,7 +169,10 @@ impl Api {
             () = self.stalled() => None,
         };
         let (report, result) = match checked.unwrap_or_else(|| self.check_progress(state)) {
-            Ok(report) => (report, Ok(())),
+            Ok(report) => {
+                let mutes = alerts::mutes::active(&self.recent_settings()?);
+                (Report { is_valid: true, mutes, ..report }, Ok(()))
+            }
             Err(error) => {
                 // All counters but those of SNS restart with the next term.
                 *state = State { sns: std::mem::take(&mut state.sns), ..State::default() };
@@ -218,6 +232,8 @@ impl Api {
         found.extend(cluster::security_findings::check(self));
         found.extend(cluster::volume_findings::check(self));
         found.extend(cluster::report_findings::check(self, &node_report)?);
+        found.extend(backups::findings(self, &view.settings));
+        found.extend(alerts::finding(self));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(bridges::following::findings(self));
@@ -245,7 +261,7 @@ impl Api {
             bridges::findings::Totals::of(&all_bridges),
             firehose::findings::Totals::of(&delivery_streams),
         );
-        Ok(Report { findings, bridges, deliveries, links })
+        Ok(Report { findings, bridges, deliveries, links, ..Report::default() })
     }
 
     async fn check_federation(

@@ -258,7 +258,7 @@ impl Entry {
     ) -> AuditEntry {
         let only_deletes = changes.iter().all(|change| change.action == Action::Deleted);
         if changes.iter().any(|change| change.is_of_messages()) {
-            self.final_because = Some("only definitions can be restored");
+            self.final_because = Some("only definitions can be restored here; see the trash");
         } else if !only_deletes {
             self.final_because = Some("the change included more than deletions");
         } else if removed.iter().any(|definition| matches!(definition, Definition::Vhost(_))) {

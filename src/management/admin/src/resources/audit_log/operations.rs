@@ -75,8 +75,12 @@ impl Api {
 
     /// Records the outcome of an operation. [`Api::audit_intent`] must precede the operation.
     pub(crate) fn audit(&self, action: Action, kind: &'static str, vhost: &str, name: &str) {
+        self.audit_change(Changed::new(action, kind, vhost, name));
+    }
+
+    /// As [`Api::audit`], with details.
+    pub(crate) fn audit_change(&self, mut change: Changed) {
         let Some(author) = request::author() else { return };
-        let mut change = Changed::new(action, kind, vhost, name);
         if self.stores_audit_log() {
             self.audit_as(author, change);
         } else {
@@ -113,6 +117,15 @@ impl Api {
         let id = self.audit_as(author, Changed::new(action, kind, "", &format!("node {node}")));
         let log = Arc::clone(&self.audit_log);
         async move { log.wait_stored(id, Duration::MAX).await }
+    }
+
+    /// Records something that the broker has done by itself.
+    pub(crate) fn audit_own(&self, change: Changed) {
+        let address = ([127, 0, 0, 1], 0).into();
+        self.audit_as(
+            Author { user: "(broker)".into(), address, protocol: "internal", request: 0 },
+            change,
+        );
     }
 
     fn stores_audit_log(&self) -> bool {

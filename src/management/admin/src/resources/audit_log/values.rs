@@ -1,5 +1,7 @@
 //! The old and new values of a change. Only those that cannot be secret are kept.
 
+use isthmus_api::alerts::AlertTopic;
+use isthmus_api::backup::BackupSchedule;
 use isthmus_api::common::Object;
 use isthmus_api::previews::ValueChange;
 use isthmus_broker::{Definition, PAUSED};
@@ -49,6 +51,9 @@ fn is_shown(definition: &Definition, field: &str) -> bool {
         | SettingKind::VhostProperties
         | SettingKind::Policy
         | SettingKind::OperatorPolicy => true,
+        SettingKind::GlobalParameter => {
+            [AlertTopic::PARAMETER, BackupSchedule::PARAMETER].contains(&&*key.name)
+        }
         _ => false,
     }
 }

@@ -1,6 +1,5 @@
-//! The cluster and its nodes: status, health checks, backups, behaviour flags and the key ring.
+//! The cluster and its nodes: status, health checks, behaviour flags and the key ring.
 
-mod backup;
 mod behaviours;
 pub(crate) mod clock;
 pub(crate) mod damage_findings;
@@ -21,8 +20,6 @@ use crate::api::routes::{Route, table};
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/keys" administrator key_ring::get "The key ring, with which the nodes encrypt logins and access keys";
     post   "/api/keys/rotate" administrator key_ring::rotate "Rotate the key ring; the previous key still decrypts";
-    post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
-    post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing deliveries that a restore has paused";
     get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";
     put    "/api/behaviours/{name}" administrator behaviours::put "Enable or disable a behaviour flag";
     get    "/api/clock" monitoring clock::get "The offsets of the nodes' clocks and of log time";

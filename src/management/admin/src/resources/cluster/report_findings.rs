@@ -75,7 +75,11 @@ fn of_node(report: &NodeReport, refuses_cas: bool) -> Vec<Finding> {
     let mut found = Vec::from_iter(expiries);
     found.extend(report.reload_errors.iter().map(|error| reload(error)));
     found.extend(connections(report.connections));
-    found.extend(report.files.and_then(files));
+    found.extend(
+        report
+            .files
+            .and_then(|usage| files(usage).or_else(|| file_limit(usage.1, report.connections.1))),
+    );
     found.extend(report.is_key_ring_locked.then(key_ring));
     found.extend(report.free_bytes.and_then(|free| repair_space(report.repair_bytes, free)));
     found.extend(tasks(&report.failed_tasks));
@@ -134,6 +138,26 @@ fn files((open, max): (u64, u64)) -> Option<Finding> {
             "The open file limit is almost reached",
             format!("The node is using {} of {max}.", counted(open, "file descriptor")),
             "Raise the limit of the process: LimitNOFILE in systemd, or ulimit -n.",
+        )
+    })
+}
+
+/// The open file limit that a node needs for `limits.connections_max` and its other files.
+pub const fn open_files_needed(connections_max: u64) -> u64 {
+    const OTHER_FILES: u64 = 3072;
+    // The default is a ceiling, and says nothing about how many clients are expected.
+    OTHER_FILES + if connections_max == 100_000 { 10_000 } else { connections_max }
+}
+
+fn file_limit(max: u64, connections_max: u64) -> Option<Finding> {
+    let needed = open_files_needed(connections_max);
+    (connections_max > 0 && max < needed).then(|| {
+        Finding::new(
+            Kind::FileLimit,
+            About::Node(None),
+            "The open file limit is too low",
+            format!("The node may open {}, and needs {needed}.", counted(max, "file")),
+            "Raise LimitNOFILE in systemd or ulimit -n, or lower limits.connections_max.",
         )
     })
 }

@@ -16,7 +16,7 @@ use isthmus_api::jobs::{
 };
 use isthmus_api::previews::ValueChange;
 use isthmus_broker::redrive::{NoSource, Sources, manages_bridges};
-use isthmus_broker::{Broker, Client, Room};
+use isthmus_broker::{Broker, Client, Room, TrashItem};
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
 use isthmus_model::{
     Annotations, Batch, Candidate, CommandError, Filter, Outcome, Record, Sequence, Settlement,
@@ -109,6 +109,61 @@ pub(super) async fn post(
     job.response().await.map(Either::Right)
 }
 
+/// Starts the job that moves the messages of an item of the trash. `client` is the broker's own.
+pub(crate) async fn restore(
+    api: &Arc<Api>,
+    caller: &Caller,
+    client: Client,
+    item: &TrashItem,
+    to: Arc<str>,
+) -> Result<Arc<Job>, ApiError> {
+    let (action, vhost, queue) =
+        (MessageAction::Move, item.vhost.to_string(), Arc::clone(&item.name));
+    let request = ActOnMessages {
+        action,
+        to: Some(to.to_string()),
+        sequences: None,
+        selector: None,
+        text: None,
+        all: true,
+        dry_run: false,
+    };
+    let operation =
+        Arc::new(Operation::new(api, caller, &vhost, Arc::clone(&queue), request).await?);
+    let mut change = Changed::new(Action::Created, MESSAGES, &vhost, &item.queue);
+    let target = ValueChange { field: "to".to_owned(), old: None, new: Some((*to).into()) };
+    change.values.extend((to != item.queue).then_some(target));
+    let task = JobTask { action, vhost, queue, to: Some(to), messages: item.messages };
+    let (broker, owner, id) = (api.broker()?.clone(), Arc::clone(api), item.id.0);
+    api.jobs.start(caller.user.name(), task, |job| {
+        let audited = api.audit_messages((&item.vhost, &item.queue), async move {
+            let mut progress = Progress::default();
+            let result = operation.run(&broker, &client, &job, &mut progress).await;
+            owner.finish_restore(id).await;
+            (change.operation, change.messages) = (Some("restored"), Some(progress.done));
+            (result, Vec::from_iter((progress.done > 0).then_some(change)))
+        });
+        async { audited.await? }
+    })
+}
+
+/// Refuses a target in which the messages would expire on arrival, without a dead-letter target.
+async fn must_keep_messages(api: &Api, vhost: &str, to: &str) -> Result<(), ApiError> {
+    let (vhost, name) = (vhost.to_owned(), to.to_owned());
+    let discards = api.inspect(move |leader| {
+        let dispatcher = leader.dispatcher();
+        let queue = dispatcher.topology().queue(&vhost, &name).ok();
+        let options = queue.and_then(|queue| dispatcher.queue_options(queue.id));
+        options.is_some_and(|it| it.message_ttl_ms == Some(0) && it.dead_letter_exchange.is_none())
+    });
+    match discards.await? {
+        true => Err(ApiError::Precondition(format!(
+            "queue '{to}' has a message TTL of 0, and would discard the messages; select another queue"
+        ))),
+        false => Ok(()),
+    }
+}
+
 impl Operation {
     async fn new(
         api: &Api,
@@ -128,6 +183,9 @@ impl Operation {
         if sequences.is_none() && conditions.are_none() && !all {
             let why = "select the messages: `sequences`, `selector`, `text`, or `\"all\": true`";
             return Err(ApiError::Invalid(why.to_owned()));
+        }
+        if let Some(to) = &to {
+            must_keep_messages(api, vhost, to).await?;
         }
         // What comes later is left alone: it could be what was moved, on its way back.
         let (host, name) = (vhost.to_owned(), Arc::clone(&queue));

@@ -130,6 +130,11 @@ impl Jobs {
         }
     }
 
+    pub(crate) fn is_running_on(&self, vhost: &str, queue: &str) -> bool {
+        let is_on = |job: &Arc<Job>| job.task.vhost == vhost && *job.task.queue == *queue;
+        lock(&self.0).iter().any(|job| is_on(job) && job.is_running())
+    }
+
     fn seen_by(&self, caller: &Caller) -> Vec<Arc<Job>> {
         let is_own =
             |job: &Job| job.user == *caller.user.name() && !job.is_orphaned.load(Ordering::Relaxed);

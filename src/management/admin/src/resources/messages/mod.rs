@@ -1,6 +1,6 @@
 //! Messages: publishing, browsing, moving, scheduling and tracing them.
 
-mod actions;
+pub(crate) mod actions;
 pub(crate) mod browse;
 pub(crate) mod decoded;
 mod fetch;

@@ -20,6 +20,7 @@ use axum::{Extension, Json};
 use isthmus_api::connections::ConsumerActivity;
 use isthmus_api::field;
 use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
+use isthmus_api::trash::TrashOperation;
 use isthmus_broker::{PAUSED, Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
@@ -40,6 +41,7 @@ use crate::api::view::{View, spawn_blocking};
 use crate::api::{Api, ApiError, ApiState, stats};
 use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Ranges, Wanted, queue_point};
 use crate::resources::connections::{self, consumers};
+use crate::resources::trash::Permanence;
 use crate::resources::{streams, vhosts};
 use crate::{internal, pace};
 
@@ -49,8 +51,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/queues/{vhost}" management list_of_vhost "The queues of a virtual host";
     get    "/api/queues/{vhost}/{name}" management get "A queue";
     put    "/api/queues/{vhost}/{name}" management put "Declare a queue, with SQS attributes and tags; a new one whose name ends in .fifo is a FIFO queue";
-    delete "/api/queues/{vhost}/{name}" management delete "Delete a queue";
-    delete "/api/queues/{vhost}/{name}/contents" management purge "Delete all ready messages of a queue";
+    delete "/api/queues/{vhost}/{name}" management delete "Delete a queue; `permanent=true` skips the trash, and `false` requires it";
+    delete "/api/queues/{vhost}/{name}/contents" management purge "Delete all ready messages of a queue; `permanent` as for the queue";
     put    "/api/queues/{vhost}/{name}/pause" management pausing::pause "Pause a queue's deliveries; it still accepts messages";
     put    "/api/queues/{vhost}/{name}/resume" management pausing::resume "Resume a queue's deliveries";
     get    "/api/queues/{vhost}/{name}/history" management history::get "The last 10 minutes of a queue";
@@ -511,12 +513,14 @@ async fn delete(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(condition): Query<Condition>,
+    Query(permanence): Query<Permanence>,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     let name: Arc<str> = name.into();
     // Looked up first, because the broker treats a missing queue as deleted.
     let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
     client.ask(|token| Command::Topology { token, change }).await?;
+    api.use_trash((&caller, &client), (&vhost, &name), TrashOperation::Delete, permanence).await?;
     let Condition { if_unused, if_empty } = condition;
     let change = TopologyChange::DeleteQueue { name, if_unused, if_empty };
     client.ask(|token| Command::Topology { token, change }).await?;
@@ -527,8 +531,10 @@ async fn purge(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
+    Query(permanence): Query<Permanence>,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
+    api.use_trash((&caller, &client), (&vhost, &name), TrashOperation::Purge, permanence).await?;
     let op = ManageOp::Purge { queue: name.into() };
     client.ask(|token| Command::Manage { token, op }).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -8,6 +8,8 @@ import { actions, button, linkButton } from '../../ui/button.js'
 import { card, notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { icon } from '../../ui/icons.js'
+import { may } from '../../user.js'
+import { mute } from '../cluster/alerts.js'
 
 /** More findings than this are folded. */
 const SHOWN = 5
@@ -34,11 +36,13 @@ export async function getFindings(about) {
   return findings
 }
 
-/** The overall state. Notes do not count. @param {Api.Finding[]} findings */
+/** The overall state. Notes and muted findings do not count. @param {Api.Finding[]} findings */
 export function healthBadge(findings) {
-  const [urgent, warnings] = ['urgent', 'warning'].map((name) => findings.filter((one) => one.severity === name).length)
+  const [urgent, warnings] = ['urgent', 'warning'].map((name) => findings.filter((one) => one.severity === name && !one.muted_until).length)
   if (urgent > 0) return status(counted(urgent, 'urgent problem'), 'danger')
-  return warnings > 0 ? status(counted(warnings, 'warning'), 'warning') : status('Healthy', 'ok')
+  if (warnings > 0) return status(counted(warnings, 'warning'), 'warning')
+  const muted = findings.filter((one) => one.muted_until).length
+  return muted > 0 ? status(counted(muted, 'muted finding'), 'neutral') : status('Healthy', 'ok')
 }
 
 export function findingsCard() {
@@ -95,9 +99,11 @@ function row(finding) {
   return [el('span', { class: `finding-icon ${tone}` }, icon(tone)),
     el('div', {},
       el('div', { class: 'finding-title' }, el('b', {}, title), badge(label, tone), where && el('small', {}, where),
+        !!finding.muted_until && el('small', {}, `muted until ${date(finding.muted_until)}`),
         minutes >= 1 && el('small', { title: `Since ${date(since)}` }, `for ${duration(minutes * 60)}`)),
       el('p', {}, reason, ' ', el('span', { class: 'muted' }, advice))),
-    action(finding)]
+    actions(action(finding), may('administrator') && severity !== 'note' && !finding.muted_until
+      && button('Mute', () => mute(finding), { kind: 'quiet', name: `Mute: ${title}` }))]
 }
 
 /** @param {Api.Finding} finding @param {string} [here] an address that is not offered */
@@ -114,6 +120,8 @@ function action({ kind, title, about, related = [] }, here) {
 function target(finding, about) {
   const { kind, name, subscription } = about ?? {}
   const vhost = about?.vhost ?? ''
+  if (finding.startsWith('backup_')) return ['View backups', `${link('cluster')}?tab=backups`]
+  if (finding === 'alerts_failing') return ['View alerts', `${link('cluster')}?tab=alerts`]
   if (ENCRYPTION_FINDINGS.includes(finding)) return ['View encryption', link('encryption')]
   switch (kind) {
     case 'queue':

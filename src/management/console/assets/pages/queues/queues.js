@@ -10,6 +10,7 @@ import { actions, button, linkButton } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { sparkline } from '../../ui/chart.js'
 import { serverList } from '../../ui/list.js'
+import { may } from '../../user.js'
 import { createQueue } from './form.js'
 import { typeBadges } from './model.js'
 import { deleteQueues, purgeQueues } from './remove.js'
@@ -60,7 +61,8 @@ export function queues() {
   })
   return { title: 'Queues', description: el('span', {}, 'Every protocol sends to and receives from the same queues. ',
     el('a', { href: link('streams') }, 'Streams'), ' are listed separately.'),
-  actions: [linkButton('Find messages', link('queues', 'find'), { icon: 'search' }), create()], content: list.content, refresh: list.refresh }
+  actions: [may('administrator') && linkButton('Trash', link('queues', 'trash'), { icon: 'trash' }),
+    linkButton('Find messages', link('queues', 'find'), { icon: 'search' }), create()], content: list.content, refresh: list.refresh }
 }
 
 /** @param {Api.Queue} queue */

@@ -1,9 +1,11 @@
-// Purging and deleting queues. Messages are lost, so the user types a confirmation first.
+// Purging and deleting queues. Messages can be lost, so the user types a confirmation first.
 
+import { get } from '../../api.js'
 import { el } from '../../dom.js'
-import { counted } from '../../format.js'
+import { counted, duration } from '../../format.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
+import { checkbox } from '../../ui/form.js'
 import { pathOf } from './model.js'
 
 /** @param {Api.Queue[]} all */
@@ -17,38 +19,64 @@ const preview = (all, lost) => all.length > 1 && el('ul', { class: 'preview queu
   'aria-label': 'Queues' }, ...all.map((queue) => el('li', {}, queue.name, ' ',
   el('small', {}, `${queue.vhost === '/' ? '' : `in ${queue.vhost}, `}${counted(lost(queue), 'message')}`))))
 
+/**
+ * Says what the trash would keep, and lets the user skip it.
+ * @param {Api.Queue[]} all
+ * @param {Api.TrashOperation} operation
+ */
+async function trashChoice(all, operation) {
+  /** @type {(Api.TrashPreview | null)[]} */
+  const previews = await Promise.all(all.map((queue) => /** @type {Promise<Api.TrashPreview>} */ (
+    get(`${pathOf(queue)}/trash-preview?operation=${operation}`)).catch(() => null)))
+  const kept = previews.flatMap((one) => one?.kept ? [one] : [])
+  const reason = previews.find((one) => one?.reason)?.reason
+  const lost = all.length - kept.length
+  const transient = kept.reduce((total, one) => total + one.transient_messages, 0)
+  const permanent = checkbox('Delete permanently', { hint: 'Nothing is kept in the trash.' })
+  return {
+    content: [
+      kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, an administrator can restore `,
+        operation === 'delete' ? 'the queue, its bindings and its stored messages' : 'the stored messages', ' from the trash.',
+        transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`),
+      lost > 0 && el('p', {}, el('b', {}, `The messages${kept.length > 0 ? ` of ${counted(lost, 'queue')}` : ''} cannot be restored`),
+        reason ? `: ${reason}.` : '.'),
+      kept.length > 0 && permanent.node],
+    // The request fails rather than break the promise above.
+    query: (/** @type {number} */ at) => permanent.value() ? '?permanent=true' : previews[at]?.kept ? '?permanent=false' : '',
+  }
+}
+
 /** @param {Api.Queue[]} all @param {() => void} [then] */
-export function purgeQueues(all, then) {
+export async function purgeQueues(all, then) {
   const ready = (/** @type {Api.Queue} */ queue) => queue.messages_ready
   const held = sum(all, (queue) => queue.messages_unacknowledged)
+  const trash = await trashChoice(all, 'purge')
   ask({
     title: `Purge ${nameOf(all)}?`, action: 'Purge', isDangerous: true, typed: nameOf(all),
     content: [preview(all, ready),
-      notice('warning', `${counted(sum(all, ready), 'ready message')} will be deleted permanently.`,
-        held > 0 && ` ${counted(held, 'unacknowledged message')} will be kept.`)],
-    requests: () => all.map((queue) => ({ method: 'DELETE', path: `${pathOf(queue)}/contents` })),
+      notice('warning', `${counted(sum(all, ready), 'ready message')} will be deleted.`,
+        held > 0 && ` ${counted(held, 'unacknowledged message')} will be kept.`), ...trash.content],
+    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}/contents${trash.query(at)}` })),
     done: all.length === 1 ? 'Queue purged.' : `${nameOf(all)} purged.`, then,
   })
 }
 
 /** @param {Api.Queue[]} all @param {() => void} then */
-export function deleteQueues(all, then) {
+export async function deleteQueues(all, then) {
   /** @param {Api.Queue & Pick<Api.QueueDetails, 'messages_delayed'>} queue */
   const lost = (queue) => queue.messages + (queue.messages_delayed ?? 0)
   const [messages, consumers] = [sum(all, lost), sum(all, (queue) => queue.consumers)]
-  const isRestorable = all.every(({ durable, internal }) => durable && !internal)
+  const trash = await trashChoice(all, 'delete')
   ask({
     title: `Delete ${nameOf(all)}?`, action: 'Delete', isDangerous: true, typed: nameOf(all),
     content: [preview(all, lost),
       messages + consumers > 0 && notice('warning',
-        messages > 0 && `${counted(messages, 'message')} will be deleted permanently. `,
+        messages > 0 && `${counted(messages, 'message')} will be deleted. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled.`),
       all.some((queue) => !('messages_delayed' in queue))
         && el('p', {}, 'Delayed messages are deleted too, and are not counted here.'),
-      el('p', {}, isRestorable
-        ? 'For one hour, an administrator can restore the definition and the bindings from the Audit log. '
-        : 'The bindings are deleted too. ', 'Messages cannot be restored.')],
-    requests: () => all.map((queue) => ({ method: 'DELETE', path: pathOf(queue) })),
+      ...trash.content],
+    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}${trash.query(at)}` })),
     done: all.length === 1 ? 'Queue deleted.' : `${nameOf(all)} deleted.`, then,
   })
 }

@@ -1,4 +1,4 @@
-//! Backups: a consistent copy of the running broker in a local directory.
+//! One backup in a local directory, and resuming after a restore.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -43,7 +43,8 @@ pub(super) async fn post(
     // A task of its own, so that it continues if the client disconnects. The log tells how it
     // ended.
     let backup = isthmus_tasks::reported("api-request", async move {
-        let result = write(&api, staged, BackupOptions { allow_stale, skip_key_check }).await;
+        let written = write(&api, &staged, BackupOptions { allow_stale, skip_key_check }).await;
+        let result = written.and_then(|backup| complete(staged).map(|()| backup));
         match &result {
             Ok(Backup { index, bytes, .. }) => {
                 tracing::info!(directory = %shown, index, bytes, "backup finished");
@@ -72,9 +73,14 @@ pub(super) async fn resume(
     Ok(Json(RestoreResumed { resumed: pause.is_some() }))
 }
 
-async fn write(
+pub(super) fn complete(staged: StagedDirectory) -> Result<(), ApiError> {
+    let shown = staged.path().display().to_string();
+    staged.complete().map_err(|error| ApiError::Failed(format!("directory {shown}: {error}")))
+}
+
+pub(super) async fn write(
     api: &Api,
-    staged: StagedDirectory,
+    staged: &StagedDirectory,
     options: BackupOptions,
 ) -> Result<Backup, ApiError> {
     let shown = staged.path().display().to_string();
@@ -96,6 +102,5 @@ async fn write(
         let written = file.and_then(|mut file| file.write_all(content).and(file.sync_all()));
         written.map_err(failed)?;
     }
-    staged.complete().map_err(failed)?;
     Ok(backup)
 }

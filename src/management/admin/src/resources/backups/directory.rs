@@ -1,0 +1,94 @@
+//! A directory of scheduled backups. Everything here blocks.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::fs::{Access, access, statvfs};
+
+use super::names::{Names, kept};
+use crate::api::findings::words::bytes;
+
+/// The suffix of a backup that is being written or deleted.
+const PARTIAL: &str = ".partial";
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("directory {}: {error}", path.display())
+}
+
+/// It is never created, because a missing mount would fill the wrong disk.
+pub(super) fn check(directory: &Path) -> Result<(), String> {
+    if directory.is_dir() && access(directory, Access::WRITE_OK).is_ok() {
+        return Ok(());
+    }
+    Err(format!(
+        "{} is not a directory that the broker can write to; create it on every node",
+        directory.display()
+    ))
+}
+
+/// Refuses a backup that would not fit, or would cause a disk alarm.
+pub(super) fn check_space(
+    directory: &Path,
+    needed: u64,
+    data_dir: &Path,
+    alarm_limit: u64,
+) -> Result<(), String> {
+    let stat = statvfs(directory).map_err(|error| failed(directory)(error.into()))?;
+    let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).ok();
+    let reserved = if device(directory) == device(data_dir) { alarm_limit } else { 0 };
+    let free = stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(reserved);
+    if free > needed {
+        return Ok(());
+    }
+    Err(format!(
+        "the backup needs about {}, and {} has room for {}",
+        bytes(needed),
+        directory.display(),
+        bytes(free)
+    ))
+}
+
+/// The directories of this cluster's backups that end with `suffix`, by their names without it.
+fn list(directory: &Path, names: &Names, suffix: &str) -> Result<BTreeSet<String>, String> {
+    let mut found = BTreeSet::new();
+    for entry in fs::read_dir(directory).map_err(failed(directory))? {
+        let entry = entry.map_err(failed(directory))?;
+        if let Some((name, rest)) = entry.file_name().to_str().and_then(|text| names.split(text))
+            && rest == suffix
+            && entry.file_type().is_ok_and(|kind| kind.is_dir())
+        {
+            found.insert(name.to_owned());
+        }
+    }
+    Ok(found)
+}
+
+fn partial(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}{PARTIAL}"))
+}
+
+/// Deletes what interrupted backups have left.
+pub(super) fn remove_partial(directory: &Path, names: &Names) -> Result<(), String> {
+    for name in list(directory, names, PARTIAL)? {
+        let path = partial(directory, &name);
+        fs::remove_dir_all(&path).map_err(failed(&path))?;
+    }
+    Ok(())
+}
+
+pub(super) fn apply_retention(
+    directory: &Path,
+    names: &Names,
+    latest: &str,
+    keep: u32,
+) -> Result<(), String> {
+    let complete = list(directory, names, "")?;
+    let kept = kept(&complete, latest, keep);
+    for name in complete.iter().filter(|name| !kept.contains(name.as_str())) {
+        // Renamed first, so that a half-deleted backup does not look complete.
+        fs::rename(directory.join(name), partial(directory, name)).map_err(failed(directory))?;
+    }
+    remove_partial(directory, names)
+}

@@ -1,0 +1,202 @@
+//! Makes the scheduled backups while this node leads.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_api::backup::{BackupDestination, BackupSchedule, CompletedBackup};
+use isthmus_broker::storage::fs::StagedDirectory;
+use isthmus_broker::{BackupOptions, Environment, LeaderService};
+use isthmus_model::now_ms;
+use tokio::time::timeout;
+
+use super::names::Names;
+use super::s3::Folder;
+use super::{BackupS3, STATE, Scheduled, directory, manual};
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError};
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The pause after a failure doubles up to the maximum, or the schedule's interval.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+
+impl Api {
+    /// The service that makes scheduled backups of the data in `data_dir`.
+    pub fn backup_scheduler(
+        self: Arc<Self>,
+        data_dir: PathBuf,
+        s3: Option<BackupS3>,
+    ) -> impl LeaderService {
+        if let Some(s3) = s3 {
+            self.backups.s3.set(s3).ok();
+        }
+        Scheduler { api: self, data_dir }
+    }
+}
+
+struct Scheduler {
+    api: Arc<Api>,
+    data_dir: PathBuf,
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+impl Scheduler {
+    /// Makes a backup if one is due. Returns whether it has failed.
+    async fn run_if_due(&self) -> Result<bool, ApiError> {
+        let is_due = |it: &Scheduled| !it.is_paused && it.due_at(now_ms()) <= now_ms();
+        if Scheduled::read(&self.api.recent_settings()?).filter(is_due).is_none() {
+            return Ok(false);
+        }
+        // The committed settings decide, because the recent ones can lag at the start of a term.
+        let Some(Scheduled { schedule, mut progress, .. }) =
+            Scheduled::read(&self.api.settings().await?).filter(is_due)
+        else {
+            return Ok(false);
+        };
+        if progress.last.is_none() {
+            // A first backup that hangs must become overdue too.
+            self.api.set_state(STATE, &progress).await?;
+        }
+        let (names, timestamp) =
+            (Names::of(&self.api.cluster_id().ok_or(ApiError::Unavailable)?), now_ms());
+        let name = names.at(timestamp);
+        let location = format!("{}/{name}", schedule.destination.trim_end_matches('/'));
+        progress.error = match self.back_up(&schedule, &names, &name).await {
+            Ok(bytes) => {
+                tracing::info!(location, bytes, "scheduled backup finished");
+                progress.last = Some(CompletedBackup {
+                    location,
+                    node: self.api.node_name(),
+                    timestamp,
+                    bytes,
+                });
+                let retained = self.apply_retention(&schedule, names, name).await;
+                retained.err().map(|why| {
+                    format!("the backup is complete, but old ones cannot be deleted: {why}")
+                })
+            }
+            Err(why) => Some(why),
+        };
+        if let Some(error) = &progress.error {
+            tracing::error!(destination = schedule.destination, error, "scheduled backup failed");
+        }
+        self.api.set_state(STATE, &progress).await?;
+        Ok(progress.error.is_some())
+    }
+
+    /// Returns the backup's size.
+    async fn back_up(
+        &self,
+        schedule: &BackupSchedule,
+        names: &Names,
+        name: &str,
+    ) -> Result<u64, String> {
+        self.api.backups.is_running.store(true, Ordering::Relaxed);
+        match schedule.check()? {
+            BackupDestination::Directory(path) => {
+                let (staged, bytes) = self.stage(path, names, name).await?;
+                blocking(move || manual::complete(staged).map_err(|error| error.to_string()))
+                    .await?;
+                Ok(bytes)
+            }
+            BackupDestination::S3 { bucket, prefix } => {
+                let s3 = self.api.backups.s3()?;
+                let (staged, bytes) = self.stage(&s3.staging_dir, names, name).await?;
+                let uploaded = Folder::new(s3, bucket, prefix).upload(staged.path(), name).await;
+                spawn_blocking(move || drop(staged)).await.ok();
+                uploaded.map(|()| bytes)
+            }
+        }
+    }
+
+    /// Writes and verifies a backup below `parent`.
+    async fn stage(
+        &self,
+        parent: &Path,
+        names: &Names,
+        name: &str,
+    ) -> Result<(StagedDirectory, u64), String> {
+        let ledger = self
+            .api
+            .inspect(|leader| leader.ledger().clone())
+            .await
+            .map_err(|error| error.to_string())?;
+        let (parent, data_dir, metrics) =
+            (parent.to_owned(), self.data_dir.clone(), self.api.metrics.get().cloned());
+        let (names, target) = (names.clone(), parent.join(name));
+        let preparing = blocking(move || {
+            let needed = ledger.unpaged_bytes() + ledger.page_files().into_values().sum::<u64>();
+            let alarm_limit = metrics.map_or(0, |metrics| metrics.alarms().disk_free_limit_bytes);
+            directory::check(&parent)?;
+            directory::remove_partial(&parent, &names)?;
+            directory::check_space(&parent, needed, &data_dir, alarm_limit)?;
+            StagedDirectory::create(&target).map_err(|error| error.to_string())
+        });
+        let staged = preparing.await?;
+        let backup = manual::write(&self.api, &staged, BackupOptions::default()).await;
+        let bytes = backup.map_err(|error| error.to_string())?.bytes;
+        Ok((staged, bytes))
+    }
+
+    async fn apply_retention(
+        &self,
+        schedule: &BackupSchedule,
+        names: Names,
+        latest: String,
+    ) -> Result<(), String> {
+        let keep = schedule.keep;
+        match schedule.check()? {
+            BackupDestination::Directory(path) => {
+                let path = path.to_owned();
+                blocking(move || directory::apply_retention(&path, &names, &latest, keep)).await
+            }
+            BackupDestination::S3 { bucket, prefix } => {
+                Folder::new(self.api.backups.s3()?, bucket, prefix)
+                    .apply_retention(&names, &latest, keep)
+                    .await
+            }
+        }
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        Some(Duration::from_millis(
+            Scheduled::read(&self.api.recent_settings().ok()?)?.interval_ms(),
+        ))
+    }
+}
+
+impl LeaderService for Scheduler {
+    fn name(&self) -> &'static str {
+        "backups"
+    }
+
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let mut pause = PERIOD;
+            loop {
+                let has_failed = self.run_if_due().await.unwrap_or(false);
+                self.api.backups.is_running.store(false, Ordering::Relaxed);
+                pause = match has_failed {
+                    true => (pause * 2)
+                        .clamp(RETRY_AFTER, RETRY_AFTER_MAX)
+                        .min(self.interval().unwrap_or(PERIOD)),
+                    false => PERIOD,
+                };
+                timeout(pause, self.api.backups.changed.notified()).await.ok();
+            }
+        })
+    }
+
+    fn step_down(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.api.backups.is_running.store(false, Ordering::Relaxed) })
+    }
+}

@@ -1,0 +1,152 @@
+//! Decides whether a purge or a deletion uses the trash.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use isthmus_api::trash::{TrashOperation, TrashPreview};
+use isthmus_broker::Client;
+use isthmus_contract::{Command, ManageOp};
+use isthmus_model::internal::Internal;
+use isthmus_model::{Behaviour, QueueDef, Table};
+use serde::Deserialize;
+
+use super::keeper::DISK_MARGIN;
+use super::record;
+use crate::api::caller::Caller;
+use crate::api::findings::words::bytes;
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError, ApiState};
+
+/// The query of a purge or a deletion.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Permanence {
+    /// True skips the trash, and false requires it. By default it is used if possible.
+    permanent: Option<bool>,
+}
+
+/// A durable queue.
+struct Stored {
+    def: Arc<QueueDef>,
+    attributes: Arc<Table>,
+    bytes: u64,
+    transient_messages: u64,
+    is_enabled: bool,
+}
+
+impl Api {
+    async fn stored_queue(&self, vhost: &str, name: &str) -> Result<Option<Stored>, ApiError> {
+        let (vhost, name) = (vhost.to_owned(), name.to_owned());
+        self.inspect(move |leader| {
+            let (status, stats) = leader.dispatcher().queue_status(&vhost, &name)?;
+            let stored = leader.ledger().queue(status.id)?;
+            let messages = stats.ready + stats.unacked + stats.delayed;
+            Some(Stored {
+                def: Arc::clone(&stored.def),
+                attributes: Arc::clone(&stored.attributes),
+                bytes: stored.stored_bytes(),
+                transient_messages: messages.saturating_sub(stored.runs.len()),
+                is_enabled: leader.ledger().settings().is_enabled(Behaviour::QueueTrash),
+            })
+        })
+        .await
+    }
+
+    /// Why the trash would not keep a queue.
+    async fn why_permanent(
+        &self,
+        queue: Option<&Stored>,
+        operation: TrashOperation,
+    ) -> Result<Option<String>, ApiError> {
+        let limits = self.trash.limits();
+        let Some(queue) = queue else { return Ok(Some("the queue is not durable".to_owned())) };
+        let is_internal = !matches!(Internal::of(&queue.def), None | Some(Internal::DeadLetters));
+        let why = if queue.def.is_stream() {
+            "the trash keeps no streams".to_owned()
+        } else if is_internal && operation == TrashOperation::Delete {
+            "the trash keeps no internal queues".to_owned()
+        } else if !queue.is_enabled {
+            "the behaviour flag queue-trash is disabled".to_owned()
+        } else if limits.retention.is_zero() {
+            "trash.retention is 0".to_owned()
+        } else if queue.bytes > limits.bytes {
+            format!("its {} exceed trash.bytes_max", bytes(queue.bytes))
+        } else {
+            // The messages are stored twice until the trash has its own pages.
+            let needed = DISK_MARGIN + self.trash.totals.lock().1 + 2 * queue.bytes;
+            if self.disk_headroom().await? >= needed {
+                return Ok(None);
+            }
+            "disk space is low".to_owned()
+        };
+        Ok(Some(why))
+    }
+
+    /// Lets the next purge or deletion of `client` use the trash, if it can.
+    pub(crate) async fn use_trash(
+        &self,
+        (caller, client): (&Caller, &Client),
+        (vhost, name): (&str, &str),
+        operation: TrashOperation,
+        Permanence { permanent }: Permanence,
+    ) -> Result<(), ApiError> {
+        if permanent == Some(true) {
+            return Ok(());
+        }
+        let queue = self.stored_queue(vhost, name).await?;
+        if let Some(why) = self.why_permanent(queue.as_ref(), operation).await? {
+            return match permanent {
+                None => Ok(()),
+                Some(_) => Err(ApiError::Precondition(format!(
+                    "nothing was deleted, because it could not be restored: {why}"
+                ))),
+            };
+        }
+        let Some(queue) = queue else { return Ok(()) };
+        let read = self.inspect(|leader| {
+            (leader.dispatcher().topology().clone(), leader.dispatcher().unix_time())
+        });
+        let (topology, now) = read.await?;
+        let mut record = record::new(caller.user.name(), now.as_millis(), queue.bytes);
+        if operation == TrashOperation::Delete {
+            let vhost = vhost.to_owned();
+            let adding = spawn_blocking(move || {
+                record::add_definition(
+                    &mut record,
+                    &topology,
+                    &vhost,
+                    &queue.def,
+                    &queue.attributes,
+                );
+                record
+            });
+            record = adding.await?;
+        }
+        client.ask(|token| Command::Manage { token, op: ManageOp::UseTrash { record } }).await?;
+        self.trash.changed.notify_one();
+        Ok(())
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Previewed {
+    operation: TrashOperation,
+}
+
+pub(super) async fn preview(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(Previewed { operation }): Query<Previewed>,
+) -> Result<Json<TrashPreview>, ApiError> {
+    caller.must_see(&api, &vhost).await?;
+    api.view().await?.topology.queue(&vhost, &name).map_err(|_| ApiError::NotFound)?;
+    let queue = api.stored_queue(&vhost, &name).await?;
+    let reason = api.why_permanent(queue.as_ref(), operation).await?;
+    Ok(Json(TrashPreview {
+        kept: reason.is_none(),
+        reason,
+        retention_seconds: api.trash.limits().retention.as_secs(),
+        transient_messages: queue.map_or(0, |queue| queue.transient_messages),
+    }))
+}

@@ -1,0 +1,68 @@
+//! `[backup]` and `[trash]`
+
+use std::path::PathBuf;
+
+use isthmus_admin::BackupS3;
+use isthmus_outbound::aws::{Service, ServiceSettings};
+
+use super::aws::Url;
+use super::aws::cloudwatch::credentials;
+use super::declare::settings;
+use super::{ByteSize, Config, TimeSpan};
+
+settings! {
+    /// S3 access for scheduled backups. `isthmus backup-schedule` sets the schedule: see
+    /// docs/guides/backup.md.
+    struct Backup in "backup" {
+        /// The bucket's region, like "eu-west-1". Empty disables backups to S3.
+        s3_region: String = "";
+        /// Replaces the region's endpoint, for example with that of MinIO.
+        s3_endpoint: Url = "";
+        /// "default", "environment", "profile:NAME", "web-identity", "container" or "instance".
+        s3_credentials: String = "default", check(|source| credentials(source));
+        /// The directory in which a backup is written and verified before it is uploaded.
+        s3_staging_dir: PathBuf = "/var/backups/isthmus";
+    }
+}
+
+settings! {
+    struct Trash in "trash" {
+        /// How long a queue that was purged or deleted through the management API can be restored;
+        /// "0s" disables the trash. It needs the behaviour flag queue-trash.
+        retention: TimeSpan = "1h", range("0s"..="30d");
+        /// The size of all kept messages. The oldest are deleted first, and earlier if disk space is low.
+        bytes_max: ByteSize = "4 GiB", range("1 KiB"..="1024 GiB");
+    }
+}
+
+/// A setting in `[backup]` that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("backup: {0}")]
+pub(crate) struct BackupError(String);
+
+/// `None` if backups to S3 are disabled. Nothing is connected yet.
+pub(crate) fn s3(config: &Config) -> Result<Option<BackupS3>, BackupError> {
+    let Backup { s3_region, s3_endpoint, s3_credentials, s3_staging_dir } = &config.backup;
+    if s3_region.is_empty() {
+        return match s3_endpoint.0.is_empty() {
+            true => Ok(None),
+            false => Err(BackupError(
+                "s3_endpoint needs s3_region; MinIO's default is \"us-east-1\"".to_owned(),
+            )),
+        };
+    }
+    let failed = |why: &dyn std::fmt::Display| BackupError(why.to_string());
+    let network = config.outgoing.network().map_err(|why| failed(&why))?;
+    let settings = ServiceSettings {
+        name: "s3",
+        region: s3_region,
+        endpoint: Some(&*s3_endpoint.0).filter(|url| !url.is_empty()),
+        credentials: Some(s3_credentials.parse().map_err(BackupError)?),
+        response_bytes_max: 4 << 20,
+    };
+    Ok(Some(BackupS3 {
+        service: Service::new(&network, settings).map_err(|why| failed(&why))?,
+        staging_dir: std::path::absolute(s3_staging_dir)
+            .map_err(|why| failed(&format!("s3_staging_dir: {why}")))?,
+    }))
+}

@@ -1,0 +1,181 @@
+"""Scheduled backups, alerts through SNS, and muted findings."""
+
+import json
+import resource
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from broker import Broker, binary
+from cluster import STABLE_LEADER, Cluster
+from helpers import eventually
+from test_cli import Cli
+from test_management import ask
+from test_mqtt import api
+from test_previews import fill, ready
+
+
+@pytest.fixture
+def cli(own_isthmus: Broker, tmp_path: Path) -> Cli:
+    return Cli(own_isthmus, tmp_path)
+
+
+def kinds(broker: Broker) -> set[str]:
+    findings = api(broker, "GET", "findings")[1]["findings"]
+    return {finding["kind"] for finding in findings if finding["severity"] != "note"}
+
+
+def last_backup(broker: Broker) -> dict:
+    return api(broker, "GET", "backup-schedule")[1]["last"] or {}
+
+
+def subscribe_inbox(broker: Broker, cli: Cli) -> None:
+    cli("topics create operations")
+    cli("queues create inbox")
+    subscription = {"protocol": "sqs", "endpoint": "arn:aws:sqs:us-east-1:000000000000:inbox"}
+    assert ask(broker, "POST", "topics/%2F/operations/subscriptions", subscription).status == 201
+    cli("findings mute no_consumer inbox --for 1h")
+
+
+def alerts(broker: Broker, kind: str) -> list[tuple[str, str]]:
+    request = {"count": 10, "visibility_timeout": 0}
+    answer = ask(broker, "POST", "queues/%2F/inbox/receive", request)
+    bodies = [json.loads(json.loads(one["body"])["Message"]) for one in answer.json["messages"]]
+    return [(one["state"], one["about"].get("name")) for one in bodies if one["kind"] == kind]
+
+
+def test_scheduled_backups_are_pruned_and_restore(own_isthmus, cli, tmp_path) -> None:
+    directory = tmp_path / "backups"
+    assert "create it" in cli(f"backup-schedule enable {directory}", code=1)
+    assert "backup.s3_region" in cli("backup-schedule enable s3://backups", code=1)
+    assert "absolute" in cli("backup-schedule enable backups", code=1)
+    foreign = ["isthmus-00000000-20200101T000000Z", "monday"]
+    for name in foreign:
+        (directory / name).mkdir(parents=True)
+    fill(own_isthmus, "jobs", 3)
+    cli(f"backup-schedule enable {directory} --every 1s --keep 2")
+    seen = set()
+    eventually(lambda: seen.add(last_backup(own_isthmus).get("location")) or len(seen) > 4, 40)
+    assert "keeping 2" in cli(f"backup-schedule enable {directory} --every 300d")
+    eventually(lambda: not cli.json("backup-schedule show")["running"])
+    eventually(lambda: len(list(directory.iterdir())) == 4)
+    assert all((directory / name).exists() for name in foreign)
+    assert "isthmus_backup_last_success_timestamp_seconds 1" in str(own_isthmus.get("/metrics"))
+    assert "isthmus.backup-schedule" in cli("definitions export")
+    assert "keep" in cli(f"audit-log show {cli.json('audit-log list')[1]['id']}")
+
+    shutil.copytree(last_backup(own_isthmus)["location"], tmp_path / "restored")
+    own_isthmus.copy_secret(tmp_path / "restored")
+    with Broker(tmp_path / "restored") as restored:
+        drill = Cli(restored, tmp_path)
+        assert ready(drill, "jobs") == 3
+        assert "paused until" in drill("backup-schedule show")
+
+
+def test_a_failing_backup_is_reported_and_retried(own_isthmus, cli, tmp_path) -> None:
+    directory = tmp_path / "backups"
+    directory.mkdir()
+    cli(f"backup-schedule enable {directory} --every 2s")
+    eventually(lambda: last_backup(own_isthmus))
+    directory.rename(tmp_path / "unmounted")
+    eventually(lambda: kinds(own_isthmus) == {"backup_failing", "backup_overdue"}, 40)
+    cli("backup-schedule show", code=1)
+    directory.mkdir()
+    eventually(lambda: not kinds(own_isthmus))
+
+
+def test_an_invalid_schedule_is_not_imported(own_isthmus) -> None:
+    value = {"destination": "relative", "interval_seconds": 60, "keep": 1}
+    document = {"global_parameters": [{"name": "isthmus.backup-schedule", "value": value}]}
+    assert "absolute" in str(ask(own_isthmus, "POST", "definitions", document).json)
+    assert api(own_isthmus, "GET", "backup-schedule")[1]["schedule"] is None
+
+
+def test_findings_are_published_unless_they_are_muted(own_isthmus, cli) -> None:
+    assert "does not exist" in cli("alert-topic enable operations", code=1).lower()
+    cli("topics create unheard")
+    assert "no confirmed subscription" in cli.on_terminal("alert-topic enable unheard", "")[1]
+    assert "no current finding" in cli.on_terminal("findings mute node_away 3 --for 1h", "")[1]
+    subscribe_inbox(own_isthmus, cli)
+    cli("alert-topic enable operations")
+    cli("alert-topic test")
+    eventually(lambda: alerts(own_isthmus, "test") == [("test", None)])
+    assert "is not a kind" in cli("findings mute paused --for 1h", code=1)
+    cli("findings mute queue_paused quiet --for 1h --reason maintenance")
+    for queue in "quiet", "loud":
+        fill(own_isthmus, queue, 1)
+        cli(f"queues pause {queue}")
+    eventually(lambda: alerts(own_isthmus, "queue_paused") == [("firing", "loud")], 30)
+    cli("status --check", code=1)
+    cli("queues delete loud")
+    eventually(lambda: "loud" not in cli("findings list"), 30)
+    assert "MUTED" in cli("status --check")
+    assert 'kind="queue_paused",severity="warning"} 0' in str(own_isthmus.get("/metrics"))
+    eventually(lambda: ("resolved", "loud") in alerts(own_isthmus, "queue_paused"), 40)
+    assert "maintenance" in cli("findings list --mutes")
+    cli("findings unmute queue_paused quiet")
+    eventually(lambda: ("firing", "quiet") in alerts(own_isthmus, "queue_paused"), 30)
+    assert "unmuted finding queue_paused of quiet" in cli("audit-log list")
+
+    cli("topics delete operations")
+    cli("queues pause inbox")
+    eventually(lambda: "alerts_failing" in kinds(own_isthmus), 30)
+    cli("alert-topic disable")
+    eventually(lambda: "alerts_failing" not in kinds(own_isthmus))
+
+
+@pytest.mark.heavy
+def test_the_next_leader_continues_backups_and_alerts(tmp_path: Path) -> None:
+    (tmp_path / "backups").mkdir()
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
+        leader = cluster.leader()
+        cli = Cli(leader, tmp_path)
+        # The first node of the list is the one that fails.
+        others = [node.url for node in cluster.running if node is not leader]
+        cli(f"contexts create all --url {','.join([leader.url, *others])}")
+        subscribe_inbox(leader, cli)
+        del cli.env["ISTHMUS_URL"]
+        cli("contexts use all")
+        cli("alert-topic enable operations")
+        cli(f"backup-schedule enable {tmp_path / 'backups'} --every 3s --keep 1")
+        fill(leader, "jobs", 1)
+        cli("queues pause jobs")
+        eventually(lambda: alerts(leader, "queue_paused"), 30)
+        eventually(lambda: last_backup(leader))
+        first = last_backup(leader)["node"]
+        # The firing alerts are stored just after they are published.
+        cli("alert-topic test")
+        cluster.kill(leader.number)
+        leader = cluster.leader(60)
+        eventually(lambda: last_backup(leader)["node"] != first, 30)
+        eventually(lambda: alerts(leader, "node_away"), 30)
+        assert alerts(leader, "queue_paused") == [("firing", "jobs")]
+        assert cli("status").split()[1] in others
+        assert "one node" in cli("cluster recover --context all", code=1)
+
+
+def test_a_configuration_in_the_environment_overrides_the_default_context(cli, tmp_path) -> None:
+    (tmp_path / "isthmus.toml").write_text(f'listeners.http = "{cli.url[len("http://") :]}"')
+    cli.env = {"HOME": str(tmp_path)}
+    cli("contexts create elsewhere --url http://127.0.0.1:1")
+    cli("contexts use elsewhere")
+    assert "127.0.0.1:1" in cli("status", code=1)
+    assert cli("status", ISTHMUS_CONFIG="isthmus.toml").split()[:2] == ["url", cli.url]
+
+
+def test_a_low_open_file_limit_fails_both_checks(own_isthmus, cli, tmp_path) -> None:
+    (tmp_path / "isthmus.toml").touch()
+    checked = subprocess.run(
+        [binary(), "check", "--strict", "isthmus.toml"],
+        cwd=tmp_path,
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024)),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert checked.returncode == 1 and "open file limit is too low" in checked.stderr
+    resource.prlimit(own_isthmus.pid, resource.RLIMIT_NOFILE, (1024, 1024))
+    eventually(lambda: kinds(own_isthmus) == {"file_limit"})
+    cli("status --check", code=1)
