@@ -117,4 +117,6 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                 last = answer.json
                 sent.add(name)
         schemas = document["components"]["schemas"]
-        assert sent == {name for name, schema in schemas.items() if "examples" in schema}
+        # A type that responses use too can have a second schema.
+        requests = (name for name in schemas if f"{name}Input" not in schemas)
+        assert sent == {name for name in requests if "examples" in schemas[name]}

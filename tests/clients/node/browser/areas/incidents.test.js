@@ -148,3 +148,15 @@ test('task: get alerts without Prometheus, and mute one', async (t) => {
   await submit('Unmute')
   await sees('No muted findings')
 })
+
+test('task: see how the broker has drifted from a file', async (t) => {
+  await filled(t, 'drifted', [])
+  const policy = { pattern: '^drifted$', definition: { 'max-length': 10 } }
+  await api(ui.base, 'PUT', 'policies/%2F/drifted', policy)
+  const file = { policies: [{ ...policy, vhost: '/', name: 'drifted', definition: { 'max-length': 20 } }] }
+  await open(ui.page, 'definitions')
+  await ui.page.getByLabel('Definitions file').setInputFiles({ name: 'd.json', mimeType: 'application/json', buffer: Buffer.from(JSON.stringify(file)) })
+  await press('Preview import')
+  await ui.dialog.getByText(/max-length.*10.*20/).waitFor()
+  await submit('Cancel')
+})
