@@ -46,7 +46,7 @@ def page_out(broker: Broker) -> None:
 
     def is_purged() -> bool:
         publish(broker, "filler", [0], 200_000)
-        ask(broker, "DELETE", "queues/%2F/filler/contents")
+        ask(broker, "DELETE", "queues/%2F/filler/contents?permanent=true")
         return not newest.exists()
 
     eventually(is_purged, 90)
