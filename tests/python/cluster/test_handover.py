@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import rawamqp
 from cluster import STABLE_LEADER, Cluster
 from encrypted import publish
 from helpers import Consumer
@@ -47,14 +48,16 @@ def test_a_rolling_restart_keeps_transient_messages_and_marks_only_the_prefetch(
 def test_a_transfer_waits_for_an_open_transaction(cluster):
     leader, standby = cluster.leader(), cluster.standby()
     publish(leader, "jobs", b"request")
-    channel = standby.connect().channel()
-    channel.tx_select()
-    channel.basic_ack(channel.basic_get("jobs")[0].delivery_tag)
-    channel.basic_publish("", "jobs", b"result")
-    with ThreadPoolExecutor() as pool:
+    # pika raises an error for a successful commit if it reads the connection's close with it.
+    client = rawamqp.Connection(("127.0.0.1", standby.ports["amqp"])).login().open_channel()
+    with client, ThreadPoolExecutor() as pool:
+        client.call(1, rawamqp.TX_SELECT, rawamqp.TX_SELECT_OK)
+        client.call(1, rawamqp.BASIC_GET, rawamqp.BASIC_GET_OK, b"\0\0\4jobs\0")
+        assert [client.receive().kind for _ in range(2)] == [rawamqp.HEADER, rawamqp.BODY]
+        client.send(rawamqp.settle(1, rawamqp.BASIC_ACK, 1) + rawamqp.publish(1, "", "jobs", b"result"))
         transfer = pool.submit(cluster.transfer, standby.number)
         time.sleep(0.2)
-        channel.tx_commit()
+        client.call(1, rawamqp.TX_COMMIT, rawamqp.TX_COMMIT_OK)
         assert receive(transfer.result(), 1) == ([b"result"], 0)
 
 
