@@ -121,6 +121,17 @@ fn removes_an_abandoned_file() {
 }
 
 #[test]
+fn small_pages_share_writes() {
+    let sim = SimStorage::new(1);
+    let mut lens = [30; 5000];
+    lens[2500] = 200_000;
+    let written = write(&shared(&sim), 1, &lens).unwrap();
+    let writes = sim.trace().iter().filter(|op| op.kind == OpKind::Write).count();
+    assert!(writes <= 10, "{writes} writes");
+    read(&sim.crash(1), 1, &written).unwrap();
+}
+
+#[test]
 fn syncs_after_the_configured_bytes() {
     let sim = SimStorage::new(1);
     let storage = shared(&sim);
@@ -417,7 +428,7 @@ fn a_failed_sync_ends_the_writer() {
     let storage = shared(&sim);
     let mut writer = PageWriter::create(&storage, 1, options(1000)).unwrap();
     writer.append(&[1; 500]).unwrap();
-    sim.inject(sim.operations() + 2, Fault::Eio);
+    sim.inject(sim.operations() + 1, Fault::Eio);
     let failed = writer.append(&[1; 500]).unwrap_err().to_string();
     assert!(failed.contains("cannot sync"), "{failed}");
     let operations = sim.operations();

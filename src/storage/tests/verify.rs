@@ -279,7 +279,7 @@ fn verifies_only_needed_page_files() {
     full(&sim);
     // A power cut left an incomplete page file.
     let mut writer = PageWriter::create(&shared(&sim), 9, PageOptions::default()).unwrap();
-    writer.append(&[1; 3000]).unwrap();
+    writer.append(&vec![1; 100_000]).unwrap();
     std::mem::forget(writer);
     let nine = (page_file(9), sim.contents(&page_file(9)).unwrap().len() as u64 - 40);
     let (_, findings) = run(&sim, &VerifyOptions::default());

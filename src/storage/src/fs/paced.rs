@@ -11,6 +11,8 @@ use crate::{
 const DELETION_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Deletions are not paced within this many bytes of a full disk.
 const SHORT_BYTES: u64 = 1 << 30;
+/// Smaller pieces are collected, because each write also checks the free disk space.
+const BUFFER_BYTES: u64 = 64 << 10;
 
 /// Runs `delete` and makes it durable. Returns how long to pause before the next deletion.
 ///
@@ -56,6 +58,8 @@ pub(crate) struct PacedWriter {
     name: String,
     pace: Pace,
     offset: u64,
+    /// Bytes that follow `offset`, and are not written yet.
+    buffered: Vec<u8>,
     /// Bytes written since the last sync.
     unsynced: u64,
     /// How long writing them took.
@@ -65,7 +69,15 @@ pub(crate) struct PacedWriter {
 impl PacedWriter {
     /// Starts at the beginning of the new file `file`.
     pub(crate) fn new(file: Arc<dyn File>, name: String, pace: Pace) -> Self {
-        Self { file, name, pace, offset: 0, unsynced: 0, busy: Duration::ZERO }
+        Self {
+            file,
+            name,
+            pace,
+            offset: 0,
+            buffered: Vec::new(),
+            unsynced: 0,
+            busy: Duration::ZERO,
+        }
     }
 
     /// The file.
@@ -80,11 +92,34 @@ impl PacedWriter {
 
     /// The offset of the next byte.
     pub(crate) fn offset(&self) -> u64 {
-        self.offset
+        self.offset + self.buffered.len() as u64
     }
 
     /// Writes `bytes`, with syncs and pauses in between if there are many.
-    pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        self.flush()?;
+        self.write(bytes)
+    }
+
+    /// The same, but a small piece may be written only by a later call.
+    pub(crate) fn append_buffered(&mut self, bytes: &[u8]) -> Result<()> {
+        let limit = BUFFER_BYTES.min(self.pace.sync_bytes);
+        if bytes.len() as u64 >= limit {
+            return self.append(bytes);
+        }
+        self.buffered.extend_from_slice(bytes);
+        if self.buffered.len() as u64 >= limit { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let mut buffered = std::mem::take(&mut self.buffered);
+        self.write(&buffered)?;
+        buffered.clear();
+        self.buffered = buffered;
+        Ok(())
+    }
+
+    fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
         let limit = self.pace.sync_bytes.max(1);
         while !bytes.is_empty() {
             let room = usize::try_from(limit - self.unsynced).unwrap_or(usize::MAX);
@@ -107,8 +142,9 @@ impl PacedWriter {
         Ok(())
     }
 
-    /// Makes everything written so far durable.
+    /// Makes everything appended so far durable.
     pub(crate) fn sync(&mut self) -> Result<()> {
+        self.flush()?;
         self.file.sync_data().map_err(|e| Error::io("sync", &self.name, e))?;
         self.unsynced = 0;
         Ok(())

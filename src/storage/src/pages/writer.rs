@@ -96,8 +96,8 @@ impl PageWriter {
         let record = Record { tag, ..Record::page(&self.header, offset, self.pages, stored) };
         let head = record.encode(&self.header, offset);
         self.attempt(|writer| {
-            writer.append(&head)?;
-            writer.append(stored)
+            writer.append_buffered(&head)?;
+            writer.append_buffered(stored)
         })?;
         self.buffer = buffer;
         self.pages += 1;
