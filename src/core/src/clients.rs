@@ -309,7 +309,8 @@ impl Clients {
     /// Another leader's term begins at log time `at`: every connection is lost.
     pub(crate) fn lose_connections(&mut self, at: Time) {
         let connected = self.map.iter().filter(|(_, c)| c.presence == Presence::Connected);
-        let keys: Vec<ClientKey> = connected.map(|(key, _)| key.clone()).collect();
+        let keys: Vec<ClientKey> =
+            connected.take(self.connected).map(|(key, _)| key.clone()).collect();
         for key in &keys {
             self.change(key, |client| client.presence = Presence::Lost(at));
         }

@@ -430,8 +430,8 @@ impl Ledger {
         self.number = 0;
         self.clients.lose_connections(self.time);
         // The order of the hash map does not matter: each queue is changed by itself.
-        for queue in self.queues.values_mut() {
-            queue.redelivered_below = queue.redelivered_below.max(queue.next.min(queue.watermark));
+        for queue in self.queues.select_mut(|it| it.redelivered_below < it.next.min(it.watermark)) {
+            queue.redelivered_below = queue.next.min(queue.watermark);
         }
     }
 

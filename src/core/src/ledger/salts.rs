@@ -21,7 +21,10 @@ impl Ledger {
         if previous == salt {
             return;
         }
-        for QueueLedger { earlier_salts, runs, next, stream, .. } in self.queues.values_mut() {
+        let queues = self.queues.select_mut(|queue| {
+            queue.stream.is_some() || !queue.runs.is_empty() || !queue.earlier_salts.is_empty()
+        });
+        for QueueLedger { earlier_salts, runs, next, stream, .. } in queues {
             // The runs of a stream are only its tail, which differs between nodes.
             if let Some(stream) = stream {
                 if earlier_salts.last().is_none_or(|(end, _)| end < next) {

@@ -55,9 +55,13 @@ impl QueueTable {
         self.0.iter().flat_map(|part| part.iter()).map(|(id, queue)| (*id, queue))
     }
 
-    /// All queues, to be changed.
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut QueueLedger> {
-        let parts = self.0.iter_mut().filter(|part| !part.is_empty());
-        parts.flat_map(|part| Arc::make_mut(part).values_mut().map(Arc::make_mut))
+    /// The queues that `is_changed` selects, to be changed. The others stay shared with clones.
+    pub(super) fn select_mut(
+        &mut self,
+        is_changed: fn(&QueueLedger) -> bool,
+    ) -> impl Iterator<Item = &mut QueueLedger> {
+        let parts = self.0.iter_mut().filter(move |part| part.values().any(|it| is_changed(it)));
+        let queues = parts.flat_map(|part| Arc::make_mut(part).values_mut());
+        queues.filter(move |queue| is_changed(queue)).map(Arc::make_mut)
     }
 }

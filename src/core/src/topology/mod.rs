@@ -620,6 +620,15 @@ impl Topology {
         differing.into_iter().map(|binding| &binding.def).collect()
     }
 
+    /// Every queue of a virtual host in the order of their IDs. They were allocated in that order,
+    /// so reading them is several times faster than by name.
+    pub(crate) fn all_queues_by_id(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
+        let queues = self.vhost(vhost)?.unsorted_queues();
+        let mut queues: Vec<_> = queues.map(|entry| (entry.id, entry)).collect();
+        queues.sort_unstable_by_key(|(id, _)| *id);
+        Ok(queues.into_iter().map(|(_, entry)| entry).collect())
+    }
+
     /// Every queue of a virtual host in the order of their names.
     pub(crate) fn all_queues(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
         Ok(self.vhost(vhost)?.queues())

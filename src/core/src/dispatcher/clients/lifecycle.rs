@@ -122,7 +122,6 @@ impl ClientManager<'_> {
             key,
             ClientChange::Closed { at, lost, expiry_ms, keeps_will },
         );
-        self.clients.set_client_timer(key);
     }
 
     /// The same if a node has stopped or failed: a will waits for its client to return.
@@ -135,7 +134,6 @@ impl ClientManager<'_> {
         let change = ClientChange::Closed { at, lost: true, expiry_ms, keeps_will: true };
         self.clients.close(&open.key);
         self.clients.change_client(self.turn, &open.key, change);
-        self.clients.set_client_timer(&open.key);
     }
 
     /// Ends a persistent session. Its will is published if it still has one and `publish_will`; queues
@@ -145,7 +143,6 @@ impl ClientManager<'_> {
         if let Some(will) = client.will.as_ref().filter(|_| publish_will) {
             self.publish_will(key, &will.batch);
         }
-        self.clients.clear_timer(key);
         self.clients.change_client(self.turn, key, ClientChange::Ended);
         for queue in &client.held {
             self.queue_released(*queue);
@@ -177,7 +174,6 @@ impl ClientManager<'_> {
             if at > self.turn.clock.log || self.turn.is_budget_spent() {
                 return;
             }
-            self.clients.clear_timer(&key);
             self.check_client(&key);
         }
     }
@@ -205,7 +201,6 @@ impl ClientManager<'_> {
                 ClientChange::Closed { at, lost, expiry_ms, keeps_will },
             );
         }
-        self.clients.set_client_timer(key);
     }
 
     /// Resumes or begins the persistent session of a client, which no other connection has open.
@@ -247,7 +242,6 @@ impl ClientManager<'_> {
                 ClientChange::Opened { user, expiry_ms, will },
             );
         }
-        self.clients.clear_timer(&key);
         self.clients.open.insert(key.clone(), id);
         if let IfOpen::TakeOverSame(connection_id) = &open.if_open {
             self.clients.connection_ids.insert(key.clone(), Arc::clone(connection_id));

@@ -11,7 +11,7 @@ mod owners;
 mod shares;
 mod status;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
@@ -55,8 +55,6 @@ pub(crate) struct ClientSessions {
     resumed_queues: IdSet<QueueId>,
     /// When a closed session ends or its will is due, in log time.
     due: BTreeSet<(Time, ClientKey)>,
-    /// The time of each session in `due`.
-    timers: HashMap<ClientKey, Time>,
     /// Clean sessions whose will waits for them. They may return with another generated client ID.
     by_will: BTreeMap<WillKey, BTreeSet<ClientKey>>,
     /// `None` until the sessions take so much memory that one user could exceed their share.
@@ -83,9 +81,13 @@ impl ClientSessions {
         let mut clients =
             ClientSessions { persistent: persistent.clone(), ..ClientSessions::default() };
         clients.persistent.grace = grace;
+        let mut due = Vec::new();
         for (key, client) in persistent.iter() {
-            clients.set_timer(key, client);
+            due.extend(clients.timer_of(key, client));
+            clients.await_return(key, client);
         }
+        // Much faster than inserting them one by one.
+        clients.due = due.into_iter().collect();
         clients
     }
 
@@ -124,16 +126,15 @@ impl ClientSessions {
         self.due.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// Sets the timer of a session for the time when its will is due or it ends.
-    fn set_timer(&mut self, key: &ClientKey, client: &Client) {
-        self.clear_timer(key);
+    /// The entry of a session in `due`.
+    fn timer_of(&self, key: &ClientKey, client: &Client) -> Option<(Time, ClientKey)> {
+        let at = self.persistent.will_at(client).min(self.persistent.ends_at(client));
+        (at != Time::NEVER).then(|| (at, key.clone()))
+    }
+
+    fn await_return(&mut self, key: &ClientKey, client: &Client) {
         if let Some(will) = waiting_will(key, client) {
             self.by_will.entry(will).or_default().insert(key.clone());
-        }
-        let at = self.persistent.will_at(client).min(self.persistent.ends_at(client));
-        if at != Time::NEVER {
-            self.due.insert((at, key.clone()));
-            self.timers.insert(key.clone(), at);
         }
     }
 
@@ -146,15 +147,28 @@ impl ClientSessions {
         self.connection_ids.remove(key);
     }
 
-    fn clear_timer(&mut self, key: &ClientKey) {
-        if !self.by_will.is_empty()
-            && let Some(will) = self.persistent.get(key).and_then(|it| waiting_will(key, it))
+    /// Adds a session to `due`, `by_will` and `by_user`.
+    fn index(&mut self, key: &ClientKey) {
+        let Some(client) = self.persistent.get(key).cloned() else { return };
+        self.due.extend(self.timer_of(key, &client));
+        self.await_return(key, &client);
+        if let Some(by_user) = &mut self.by_user {
+            by_user.add(&client);
+        }
+    }
+
+    fn unindex(&mut self, key: &ClientKey) {
+        let Some(client) = self.persistent.get(key) else { return };
+        if let Some(timer) = self.timer_of(key, client) {
+            self.due.remove(&timer);
+        }
+        if let Some(will) = waiting_will(key, client)
             && self.by_will.get_mut(&will).is_some_and(|keys| keys.remove(key) && keys.is_empty())
         {
             self.by_will.remove(&will);
         }
-        if let Some(at) = self.timers.remove(key) {
-            self.due.remove(&(at, key.clone()));
+        if let Some(by_user) = &mut self.by_user {
+            by_user.remove(client);
         }
     }
 
@@ -170,21 +184,11 @@ impl ClientSessions {
 
     /// Changes a persistent session, here and in the log.
     fn change_client(&mut self, turn: &mut Turn, key: &ClientKey, change: ClientChange) {
-        if let Some((by_user, client)) = self.by_user.as_mut().zip(self.persistent.get(key)) {
-            by_user.remove(client);
-        }
+        self.unindex(key);
         self.persistent.apply(key, &change);
-        if let Some((by_user, client)) = self.by_user.as_mut().zip(self.persistent.get(key)) {
-            by_user.add(client);
-        }
+        self.index(key);
         let bytes = client_bytes(key, &change);
         turn.proposals.add(Fact::Client { key: key.clone(), change }, bytes);
-    }
-
-    fn set_client_timer(&mut self, key: &ClientKey) {
-        if let Some(client) = self.persistent.get(key).cloned() {
-            self.set_timer(key, &client);
-        }
     }
 
     /// Forgets the persistent sessions of a deleted virtual host.
@@ -195,7 +199,6 @@ impl ClientSessions {
         self.connection_ids.retain(|key, _| &*key.vhost != vhost);
         self.due.retain(|(_, key)| &*key.vhost != vhost);
         self.by_will.retain(|(of, ..), _| &**of != vhost);
-        self.timers.retain(|key, _| &*key.vhost != vhost);
     }
 }
 

@@ -72,7 +72,6 @@ impl ClientManager<'_> {
         for change in [ClientChange::Opened { user, expiry_ms, will: None }, closed] {
             self.clients.change_client(self.turn, key, change);
         }
-        self.clients.set_client_timer(key);
         Ok(Reply::Ok)
     }
 }

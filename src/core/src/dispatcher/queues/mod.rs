@@ -124,6 +124,10 @@ impl Queues {
         self.table.values().map(Box::as_ref)
     }
 
+    pub(crate) fn reserve(&mut self, more: usize) {
+        self.table.reserve(more);
+    }
+
     pub(crate) fn insert(&mut self, queue: Queue) {
         self.table.insert(queue.id, Box::new(queue));
     }

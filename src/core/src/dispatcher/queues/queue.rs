@@ -342,6 +342,15 @@ impl Queue {
         self.rare().is_some_and(|rare| rare.is_trash)
     }
 
+    /// Whether it has no messages and no history in this term, so that serving it would do nothing.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.ready.is_empty()
+            && self.consumers.is_empty()
+            && self.rare.is_none()
+            && self.delays.is_none()
+            && self.stats.is_none()
+    }
+
     /// False for holding queues and the trash, which lists, totals and events leave out.
     #[inline]
     pub(crate) fn is_listed(&self) -> bool {

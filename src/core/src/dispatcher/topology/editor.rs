@@ -27,7 +27,9 @@ impl TopologyEditor<'_> {
     /// Takes over the ledger's queues and policies, at the beginning of a term.
     pub(crate) fn recover(&mut self, ledger: &Ledger) {
         for vhost in ledger.topology().vhosts() {
-            for entry in ledger.topology().all_queues(vhost).unwrap_or_default() {
+            let entries = ledger.topology().all_queues_by_id(vhost).unwrap_or_default();
+            self.queues.reserve(entries.len());
+            for entry in entries {
                 let (id, def) = (entry.id, Arc::clone(&entry.def));
                 let queue = Queue::new(vhost, def, id, self.turn);
                 self.catalog.trash.extend(queue.is_trash().then_some(id));

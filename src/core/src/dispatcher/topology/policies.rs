@@ -311,7 +311,9 @@ impl Catalog {
         queues.restart_idle_time(turn, id);
         queues.configure_deduplication(turn, id);
         // Messages beyond a new limit are dropped at once.
-        queues.mark_dirty(id);
+        if !queues.get(id).is_some_and(Queue::is_blank) {
+            queues.mark_dirty(id);
+        }
     }
 
     fn exchange_names(&self, vhost: &str) -> Vec<Arc<str>> {
