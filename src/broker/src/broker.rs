@@ -113,6 +113,8 @@ pub struct BrokerOptions {
     pub queues_offline_qos0: bool,
     /// The stored copies that a fan-out places per turn: [`crate::FAN_OUT_SLICE`], except in tests.
     pub fan_out_slice: u32,
+    /// The least time between two small entries of the log.
+    pub commit_interval: Duration,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,
     /// What a change of leader may cost.

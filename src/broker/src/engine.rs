@@ -83,6 +83,7 @@ pub(crate) struct EngineContext {
     pub(crate) clocks: Arc<Clocks>,
     /// What the dispatcher of each term is made with.
     pub(crate) dispatcher: DispatcherOptions,
+    pub(crate) commit_interval: Duration,
     /// Virtual hosts that a broker without data begins with.
     pub(crate) vhosts: Vec<String>,
     /// Told when the engine wants a turn.
@@ -143,6 +144,7 @@ pub struct Engine {
     integrity: Integrity,
     start: Instant,
     dispatcher: DispatcherOptions,
+    commit_interval: Duration,
     vhosts: Vec<String>,
     timer: watch::Sender<Time>,
     pages: Sender<PageKey>,
@@ -225,6 +227,7 @@ impl Engine {
             integrity: Integrity::Intact,
             start,
             dispatcher,
+            commit_interval: context.commit_interval,
             vhosts,
             timer,
             pages,
@@ -261,15 +264,15 @@ impl Engine {
         // Once for the whole turn, which is far shorter than the lease's margin.
         let is_frozen = self.is_frozen();
         // A leader reads the clock for its turn anyway.
-        let (held, now, began) = match &mut self.role {
+        let (held, began) = match &mut self.role {
             Role::Leading(leading) if !is_frozen => {
                 let topology = leading.dispatcher.topology();
                 leading.notes = self.traced.begin_turn(&self.threads, topology);
                 let (held, now) = leading.begin_turn();
                 leading.limit_log_space(&self.pressure, now);
-                (held, now, now)
+                (held, now)
             }
-            _ => (Vec::new(), Time(0), monotonic(self.start)),
+            _ => (Vec::new(), monotonic(self.start)),
         };
         held.into_iter().for_each(|input| self.handle(input, false));
         for input in inputs.drain(..) {
@@ -290,7 +293,7 @@ impl Engine {
             leading.dispatcher.publish_events(&self.state_machine.ledger, &user_of);
             leading.dispatcher.dispatch(&self.state_machine.ledger);
             timeout = leading.dispatcher.next_timeout();
-            match leading.wait_until(now) {
+            match leading.wait_until(self.commit_interval) {
                 Some(until) => timeout = timeout.min(until),
                 None => self.propose(ENTRIES_IN_FLIGHT_MAX),
             }

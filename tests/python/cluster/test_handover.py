@@ -3,6 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pika
 import pytest
 
 import rawamqp
@@ -59,6 +60,20 @@ def test_a_transfer_waits_for_an_open_transaction(cluster):
         time.sleep(0.2)
         client.call(1, rawamqp.TX_COMMIT, rawamqp.TX_COMMIT_OK)
         assert receive(transfer.result(), 1) == ([b"result"], 0)
+
+
+def test_a_commit_interval_spaces_commits_and_loses_nothing_in_a_transfer(tmp_path):
+    with Cluster(tmp_path, STABLE_LEADER | {"storage.commit_interval": "10ms"}) as cluster:
+        standby = cluster.standby()
+        with standby.connect() as connection:
+            channel = connection.channel()
+            channel.queue_declare("jobs", durable=True)
+            channel.confirm_delivery()
+            began = time.monotonic()
+            for body in BODIES:
+                channel.basic_publish("", "jobs", body, pika.BasicProperties(delivery_mode=2))
+            assert time.monotonic() - began >= 0.01 * (len(BODIES) - 1)
+        assert receive(cluster.transfer(standby.number), len(BODIES)) == (BODIES, 0)
 
 
 def test_a_crash_marks_only_the_head_of_a_backlog(cluster):

@@ -211,6 +211,7 @@ fn broker_options(
         own_exchange: None,
         event_vhost: None,
         fan_out_slice: 1,
+        commit_interval: Duration::from_millis(if setup.forgets { 2 } else { 0 }),
         queues_offline_qos0: false,
         mqtt_drops_newest: false,
         shares: isthmus_broker::ShareOptions::default(),

@@ -200,6 +200,7 @@ impl Assembly {
                 handover: options.handover,
                 shares: options.shares,
             },
+            commit_interval: options.commit_interval,
             vhosts: options.vhosts.clone(),
             timer,
             pages,

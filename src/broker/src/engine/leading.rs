@@ -121,6 +121,9 @@ pub(crate) struct Leading {
     number: u64,
     /// Since when facts wait that nobody waits for.
     unawaited_since: Option<Time>,
+    /// The turn in which an entry was last proposed.
+    proposed_at: Time,
+    turn_began: Time,
     pub(super) entries_proposed: u64,
     /// Input that came while the lease did not hold or during a handover, in order.
     pub(super) held: Vec<Input>,
@@ -152,6 +155,8 @@ impl Leading {
             term: ledger.term(),
             number: 0,
             unawaited_since: None,
+            proposed_at: Time(0),
+            turn_began: Time(0),
             entries_proposed: 1,
             held: Vec::new(),
             is_flushing: false,
@@ -182,6 +187,7 @@ impl Leading {
     pub(super) fn begin_turn(&mut self) -> (Vec<Input>, Time) {
         let now = self.clock.now();
         self.dispatcher.set_clock(now);
+        self.turn_began = now.monotonic;
         (if self.is_flushing { Vec::new() } else { std::mem::take(&mut self.held) }, now.monotonic)
     }
 
@@ -296,14 +302,15 @@ impl Leading {
     }
 
     /// Until when the next entry may wait for more facts; `None` if it is to be proposed now.
-    pub(super) fn wait_until(&mut self, now: Time) -> Option<Time> {
-        let waits =
-            self.dispatcher.has_gathered() && !self.dispatcher.is_awaited() && !self.has_enough();
-        if !waits {
-            self.unawaited_since = None;
-            return None;
-        }
-        let until = *self.unawaited_since.get_or_insert(now) + UNAWAITED_MAX;
+    pub(super) fn wait_until(&mut self, commit_interval: Duration) -> Option<Time> {
+        let now = self.turn_began;
+        let until = if !self.dispatcher.has_gathered() || self.has_enough() {
+            now
+        } else if self.dispatcher.is_awaited() {
+            self.proposed_at + commit_interval
+        } else {
+            *self.unawaited_since.get_or_insert(now) + UNAWAITED_MAX.max(commit_interval)
+        };
         if until <= now {
             self.unawaited_since = None;
             return None;
@@ -333,6 +340,7 @@ impl Leading {
             notes.facts(ledger, &entry.facts);
         }
         self.entries_proposed += 1;
+        self.proposed_at = self.turn_began;
         let (at, index) = match &mut self.log {
             LogAccess::Single(node) => {
                 let node = node.as_mut()?;

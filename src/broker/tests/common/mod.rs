@@ -151,6 +151,7 @@ impl Setup {
             own_exchange: None,
             event_vhost: None,
             fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
+            commit_interval: Duration::ZERO,
             queues_offline_qos0: false,
             mqtt_drops_newest: false,
             shares: isthmus_broker::ShareOptions::default(),

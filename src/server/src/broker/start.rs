@@ -168,6 +168,7 @@ pub(super) fn start(
         event_vhost: Some(&*config.amqp.event_exchange_vhost.clone().leak())
             .filter(|name| !name.is_empty()),
         fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
+        commit_interval: config.storage.commit_interval.0,
         queues_offline_qos0: config.mqtt.queue_qos0_messages,
         handover: HandoverOptions {
             reconnect_grace: config.mqtt.reconnect_grace.0,

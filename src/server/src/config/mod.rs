@@ -462,6 +462,9 @@ settings! {
         /// rest is for messages in flight. It is never more than a quarter of alarms.memory, so
         /// that messages go to disk before that alarm is set.
         body_cache_bytes: ByteSize = "128 MiB", range("8 MiB"..="64 GiB");
+        /// The least time between two commits. "2ms" saves CPU and IOPS at thousands of messages/s,
+        /// but slows a client that waits for each confirm. See docs/guides/sizing.md.
+        commit_interval: TimeSpan = "0s", range("0s"..="10ms");
         /// The maximum rate at which page files are verified in the background; 0 turns it off. See
         /// docs/reference/storage.md.
         scrub_bytes_per_second: ByteSize = "32 MiB",

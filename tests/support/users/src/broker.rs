@@ -49,6 +49,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         own_exchange: None,
         event_vhost: None,
         fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
+        commit_interval: std::time::Duration::ZERO,
         queues_offline_qos0: false,
         mqtt_drops_newest: false,
         shares: isthmus_broker::ShareOptions::default(),
