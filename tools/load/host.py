@@ -4,6 +4,8 @@ A busy host keeps the processors waiting ("steal time"). Then rates can fall to 
 tails of latencies grow tenfold and more.
 """
 
+import contextlib
+import math
 import os
 import sys
 import time
@@ -25,6 +27,30 @@ def stolen_s() -> float:
 def cpu_s(*pids: int) -> float:
     """From each process's CPU clock, which is more precise than the ticks in /proc."""
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def wake_ups(*pids: int) -> int:
+    """How often the current threads of these processes have slept and been woken."""
+    count = 0
+    for status in (status for pid in pids for status in Path(f"/proc/{pid}/task").glob("*/status")):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            count += int(status.read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+    return count
+
+
+def sync_latencies_ms(directory: Path, rate: float, seconds: float) -> list[float]:
+    """Sorted latencies of small writes, from when each was due. One sync covers all that are due."""
+    waits: list[float] = []
+    with (directory / "probe").open("wb", buffering=0) as file:
+        began = time.monotonic()
+        while len(waits) < rate * seconds:
+            time.sleep(max(0, began + len(waits) / rate - time.monotonic()))
+            due = math.floor((time.monotonic() - began) * rate) + 1
+            os.pwrite(file.fileno(), bytes(4096), 0)
+            os.fdatasync(file.fileno())
+            elapsed = time.monotonic() - began
+            waits += [(elapsed - number / rate) * 1e3 for number in range(len(waits), due)]
+    return sorted(waits)
 
 
 def disk_written_bytes(path: Path) -> int:

@@ -149,14 +149,14 @@ class RabbitMq:
 class RabbitMqCluster:
     """Several that are one, for comparisons of speed."""
 
-    def __init__(self, directory, size):
+    def __init__(self, directory, size, config="", more_ports=0):
         self.port, = free_ports(1)
         self.port_mapper = start_port_mapper(self.port)
         names = [f"isthmus-{os.getpid()}-{number}@localhost" for number in range(size)]
-        config = ("tcp_listen_options.nodelay = true\n"
-                  # The nodes start in turn, and RabbitMQ 4 would wait for the later ones.
-                  "cluster_formation.discovery_retry_limit = 1\n"
-                  "cluster_formation.peer_discovery_backend = classic_config\n")
+        config += ("tcp_listen_options.nodelay = true\n"
+                   # The nodes start in turn, and RabbitMQ 4 would wait for the later ones.
+                   "cluster_formation.discovery_retry_limit = 1\n"
+                   "cluster_formation.peer_discovery_backend = classic_config\n")
         config += "".join(f"cluster_formation.classic_config.nodes.{place} = {name}\n"
                           for place, name in enumerate(names, 1))
         self.nodes = []
@@ -165,7 +165,7 @@ class RabbitMqCluster:
         for name in names:
             own = Path(directory) / name
             own.mkdir()
-            node = RabbitMq(own, name, self.port, config)
+            node = RabbitMq(own, name, self.port, config, more_ports=more_ports)
             # They know each other by a cookie in their home, which the first one makes.
             node.home = home
             self.nodes.append(node)
