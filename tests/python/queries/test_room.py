@@ -57,7 +57,7 @@ def test_a_query_waits_for_a_full_delivery_stream(tmp_path: Path) -> None:
         source = stream(sql.create_stream("in", [{"s": "a"}]))
         sql.create("q", copy(source, "'connector' = 'firehose', 'delivery-stream' = 'full'"))
         assert "delivery stream 'full' is full" in wait_error(sql, "q")
-        assert (sql.api("GET", path)["lag"], sql.query("q")["lag"]) == (21, 1)
+        eventually(lambda: (sql.api("GET", path)["lag"], sql.query("q")["lag"]) == (21, 1), WAIT_S)
         broker.settings["aws.firehose.backlog_bytes"] = "2 MiB"
         broker.restart()
         eventually(lambda: sql.api("GET", path)["lag"] == 22, WAIT_S)
