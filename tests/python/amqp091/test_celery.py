@@ -4,6 +4,7 @@ remote control."""
 import datetime
 import importlib
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -101,7 +102,9 @@ def test_tasks_and_retries_run(celery):
     assert celery.lines()[100:] == [
         "flaky attempt 0", "flaky attempt 1", "flaky attempt 2", "flaky done"]
 
-    replies = celery.tasks.app.control.ping(timeout=20, limit=1)
+    # Workers of other tests may use the same broker.
+    own = f"{celery.environment['CELERY_QUEUE']}-0@{socket.gethostname()}"
+    replies = celery.tasks.app.control.ping([own], timeout=20)
     assert [list(reply.values()) for reply in replies] == [[{"ok": "pong"}]]
 
     worker.terminate()
