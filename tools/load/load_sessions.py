@@ -4,7 +4,6 @@ Each session is persistent, and has one subscription. The cluster grows to each 
 """
 
 import argparse
-import re
 import statistics
 import tempfile
 import time
@@ -37,11 +36,6 @@ def add_sessions(node: Node, numbers: range) -> None:
         list(pool.map(add, range(CONCURRENT)))
 
 
-def memory_mb(node: Node) -> float:
-    status = Path(f"/proc/{node.pid}/status").read_text()
-    return int(re.findall(r"RssAnon:\s*(\d+)", status)[0]) * 1024 / 1e6
-
-
 def idle(cluster: Cluster, seconds: float) -> Figures:
     time.sleep(SETTLE_S)
     leader, standby = cluster.leader(), cluster.standby()
@@ -50,8 +44,8 @@ def idle(cluster: Cluster, seconds: float) -> Figures:
     return {
         "Leader's idle CPU, ms/s": (cpu_s(leader.pid) - before[0]) / seconds * 1e3,
         "Standby's idle CPU, ms/s": (cpu_s(standby.pid) - before[1]) / seconds * 1e3,
-        "Leader's memory, MB": memory_mb(leader),
-        "Standby's memory, MB": memory_mb(standby),
+        "Leader's memory, MB": leader.anonymous_kib() * 1024 / 1e6,
+        "Standby's memory, MB": standby.anonymous_kib() * 1024 / 1e6,
     }
 
 

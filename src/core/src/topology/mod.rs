@@ -620,8 +620,7 @@ impl Topology {
         differing.into_iter().map(|binding| &binding.def).collect()
     }
 
-    /// Every queue of a virtual host in the order of their IDs. They were allocated in that order,
-    /// so reading them is several times faster than by name.
+    /// Every queue of a virtual host in the order of their IDs, which needs no comparison of names.
     pub(crate) fn all_queues_by_id(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
         let queues = self.vhost(vhost)?.unsorted_queues();
         let mut queues: Vec<_> = queues.map(|entry| (entry.id, entry)).collect();
