@@ -3,6 +3,7 @@
 //! Empty queues cost one look at the mirror's marks. Only the largest of the others are read from
 //! the core.
 
+mod consumed;
 mod dead_letters;
 mod rules;
 
@@ -15,6 +16,7 @@ use isthmus_broker::{Backlog, ConsumerStatus, Leader, QueueEntry, QueueStats};
 use isthmus_model::federation::{FEDERATION, MESH};
 use isthmus_model::{IdMap, QueueId, now_ms};
 
+use self::consumed::Consumed;
 use self::dead_letters::Routes;
 use self::rules::{Queue, Role, Track, check};
 use crate::api::findings::finding::{Finding, Name};
@@ -64,20 +66,28 @@ impl Checks {
         now: Instant,
     ) -> Result<Vec<Finding>, ApiError> {
         let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
-        let (mut this, topology) = (std::mem::take(self), view.topology.clone());
-        let Roles { bridge_sources, dead_letter_queues } = roles;
-        let (mut this, suspects) = spawn_blocking(move || {
-            known.sort(&topology);
-            let suspects = this.choose(&known, &bridge_sources, now);
-            (this, suspects)
+        let mut this = std::mem::take(self);
+        let (mut this, suspects, consumed, view) = spawn_blocking(move || {
+            known.sort(&view.topology);
+            let suspects = this.choose(&known, now);
+            (this, suspects, Consumed::read(&view, &known), view)
         })
         .await?;
+        consumed.store(api).await;
 
         let mut readings: IdMap<QueueId, Reading> = IdMap::default();
         for slice in suspects.chunks(SLICE) {
             let ids: Vec<_> = slice.iter().map(|suspect| suspect.entry.id).collect();
             readings.extend(api.inspect(move |leader| read(leader, &ids)).await?);
             tokio::task::yield_now().await;
+        }
+        for suspect in suspects.iter().filter(|it| roles.bridge_sources.contains(&it.name)) {
+            let Some((_, consumers)) = readings.get_mut(&suspect.entry.id) else { continue };
+            // A bridge holds messages while its destination is down, and has its own findings.
+            let broker = api.broker()?;
+            consumers.retain(|consumer| {
+                broker.connection(consumer.session).is_some_and(|it| it.protocol != "bridge")
+            });
         }
         if readings.values().any(|(backlog, _)| backlog.stats.consumers == 0) {
             this.dead_letters.refresh(api, &view).await?;
@@ -86,7 +96,7 @@ impl Checks {
         let (this, found) = spawn_blocking(move || {
             let examine = |suspect: &Suspect| {
                 let (backlog, consumers) = readings.get(&suspect.entry.id)?;
-                let role = role(suspect, backlog, &view, &dead_letter_queues, &this.dead_letters);
+                let role = role(suspect, backlog, &view, (&roles, &consumed), &this.dead_letters);
                 let queue = Queue { name: &suspect.name, role, backlog, consumers };
                 check(&queue, this.tracks.get_mut(&suspect.entry.id)?, now)
             };
@@ -99,21 +109,19 @@ impl Checks {
     }
 
     /// Updates the tracks, and returns the queues to examine, the largest first.
-    fn choose(&mut self, known: &Queues, bridged: &HashSet<Name>, now: Instant) -> Vec<Suspect> {
+    fn choose(&mut self, known: &Queues, now: Instant) -> Vec<Suspect> {
         let mut chosen: Vec<(u64, &Placed)> = Vec::new();
         for (placed, queue) in
             known.select(|_| true, Wanted::with(QueueFlags::MESSAGES), now_ms()).0
         {
-            let (name, Some(queue)) = (&placed.entry.def.name, queue) else { continue };
+            let Some(queue) = queue else { continue };
             let stats = &queue.stats;
             if is_meant_to_wait(&placed.entry, stats) {
                 continue;
             }
             let track = self.tracks.entry(placed.entry.id).or_insert_with(|| Track::new(now));
             track.observe(stats, now);
-            if stats.ready + stats.unacked > 0
-                && !bridged.contains(&(Arc::clone(&placed.vhost), Arc::clone(name)))
-            {
+            if stats.ready + stats.unacked > 0 {
                 chosen.push((stats.ready + stats.unacked, placed));
             }
         }
@@ -165,24 +173,26 @@ fn read(leader: &Leader<'_>, ids: &[QueueId]) -> Vec<(QueueId, Reading)> {
     dispatcher.backlogs_of(leader.ledger(), ids).into_iter().map(with_consumers).collect()
 }
 
-/// What a queue is for. That matters only while it has no consumer.
+/// What a queue is for.
 fn role(
     Suspect { name, entry }: &Suspect,
     Backlog { stats, .. }: &Backlog,
     view: &View,
-    of_services: &HashSet<Name>,
+    (roles, consumed): (&Roles, &Consumed),
     routes: &Routes,
 ) -> Role {
+    if roles.bridge_sources.contains(name) {
+        return Role::BridgeSource;
+    }
     if stats.consumers > 0 {
         return Role::Work;
     }
-    if of_services.contains(name) {
+    if roles.dead_letter_queues.contains(name) {
         return Role::DeadLetters;
     }
     let options = view.policies.of_queue(&name.0, &entry.def).options(&entry.def);
-    let counters = &stats.counters;
-    let expires = options.message_ttl_ms.is_some() || counters.expired > 0;
-    let was_consumed = counters.acknowledged + counters.delivered_settled > 0;
+    let expires = options.message_ttl_ms.is_some() || stats.counters.expired > 0;
+    let was_consumed = consumed.contains(entry.id, stats);
     match options.dead_letter_exchange {
         Some(_) if expires && !was_consumed => Role::Delay,
         // In a retry loop, the work queue gets the dead letters of the delay queue.

@@ -39,6 +39,8 @@ pub(super) enum Role {
     DeadLetters,
     /// Its messages wait until they expire into another queue.
     Delay,
+    /// A bridge reads it, and reports its backlog.
+    BridgeSource,
 }
 
 pub(super) struct Queue<'q> {
@@ -201,6 +203,9 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
     if *is_paused {
         return Some(paused(queue));
     }
+    if queue.role == Role::BridgeSource {
+        return hung(queue);
+    }
     if std::mem::replace(&mut track.empty_takes, *empty_takes) != *empty_takes {
         track.polled_at = Some(now);
     }
@@ -223,7 +228,7 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
         return Some(finding);
     }
     match queue.role {
-        Role::Delay => None,
+        Role::Delay | Role::BridgeSource => None,
         Role::DeadLetters if !is_within(track.acknowledged_at, HANDLED_WITHIN, now) => {
             Some(dead_letters(queue).after(if is_polled { GRACE } else { Duration::ZERO }))
         }
