@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::api::findings::finding::Finding;
+use crate::api::findings::finding::{About, Finding};
 use crate::api::findings::list::subject;
 
 /// SNS's limit.
@@ -45,6 +45,18 @@ impl Alert {
             advice: finding.advice.to_owned(),
             about: subject(&finding.about),
             since,
+        }
+    }
+
+    /// Stands for `finding` and the others of its kind that get no alert of their own.
+    pub(super) fn overflow(finding: &Finding, since: u64) -> Alert {
+        let alert = Alert::new(finding, since);
+        Alert {
+            title: format!("There are more findings of kind {}", alert.kind),
+            reason: format!("They get no alerts of their own. One is: {}.", alert.title),
+            advice: "See `isthmus findings list`.".to_owned(),
+            about: subject(&About::Broker),
+            ..alert
         }
     }
 

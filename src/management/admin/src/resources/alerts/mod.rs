@@ -20,7 +20,6 @@ use crate::api::findings::finding::{About, Finding, Kind};
 use crate::api::findings::words::quoted;
 use crate::api::routes::{Route, table};
 use crate::api::{Api, ApiError, ApiState, stored};
-use crate::resources::messages::publish::must_have_room;
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/alert-topic" administrator get "The SNS topic to which findings are published";
@@ -46,8 +45,8 @@ impl Api {
         Ok(self.sns()?.topic(caller, target.topic.clone()))
     }
 
+    /// Also during a resource alarm, which most needs an operator. Alerts are few and small.
     async fn publish_alert(&self, target: &AlertTopic, alert: &Alert) -> Result<(), ApiError> {
-        must_have_room(self)?;
         let message = alert.message(target, &self.cluster_name());
         self.alert_topic(target)?.publish(message).await?;
         Ok(())

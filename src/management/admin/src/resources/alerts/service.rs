@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::message::{Alert, AlertState};
 use crate::api::findings::Report;
-use crate::api::findings::finding::About;
+use crate::api::findings::finding::{About, Finding};
 use crate::api::findings::list::parts;
 use crate::api::{Api, ApiError, stored};
 
@@ -28,7 +28,7 @@ const RESOLVE_AFTER: Duration = Duration::from_secs(10);
 /// A new leader needs this long to observe trends, and to outlast grace periods.
 const INHERITED_RESOLVE_AFTER: Duration = Duration::from_secs(360);
 
-/// One cause can affect thousands of queues.
+/// One cause can affect thousands of queues. One more alert stands for the rest.
 const FIRING_PER_KIND_MAX: usize = 10;
 
 const OUTBOX_MAX: usize = 1000;
@@ -50,6 +50,12 @@ fn key_of(Alert { kind, about, .. }: &Alert) -> Key<'_> {
     )
 }
 
+fn finding_key(Finding { kind, about, .. }: &Finding) -> Key<'_> {
+    let subscription =
+        if let About::Subscription(_, id) = about { Some(id.as_str()) } else { None };
+    (kind.name(), parts(about), subscription)
+}
+
 #[derive(Default)]
 struct Tracker {
     /// Each with the time at which it is resolved, unless its finding is seen again.
@@ -61,29 +67,33 @@ impl Tracker {
     fn observe(&mut self, report: &Report, target: &AlertTopic, now: Instant) {
         let places: HashMap<Key<'_>, usize> =
             self.firing.iter().map(|(alert, _)| key_of(alert)).zip(0..).collect();
+        let severe = report.findings.iter().filter(|it| it.0.severity <= target.severity);
+        let (muted, severe): (Vec<_>, Vec<_>) =
+            severe.partition(|(finding, _)| report.muted_until(finding).is_some());
+        // Muted alerts stay firing, but leave room for others.
+        let mut present: Vec<usize> =
+            muted.iter().filter_map(|it| places.get(&finding_key(&it.0)).copied()).collect();
         let mut of_kind: HashMap<&str, usize> = HashMap::new();
-        places.keys().for_each(|key| *of_kind.entry(key.0).or_default() += 1);
-        let (mut seen, mut present, mut changed) = (HashSet::new(), Vec::new(), Vec::new());
-        for (finding, since) in report.findings.iter().filter(|it| it.0.severity <= target.severity)
-        {
-            let subscription = if let About::Subscription(_, id) = &finding.about {
-                Some(id.as_str())
-            } else {
-                None
-            };
-            let key = (finding.kind.name(), parts(&finding.about), subscription);
+        for (key, _) in places.iter().filter(|(_, place)| !present.contains(place)) {
+            *of_kind.entry(key.0).or_default() += 1;
+        }
+        let (mut seen, mut changed) = (HashSet::new(), Vec::new());
+        for (finding, since) in severe {
+            let mut key = finding_key(finding);
+            let count = of_kind.entry(key.0).or_default();
+            let overflows = !places.contains_key(&key) && *count >= FIRING_PER_KIND_MAX;
+            if overflows && !seen.contains(&key) {
+                key = (key.0, parts(&About::Broker), None);
+            }
             if !seen.insert(key) {
                 continue;
             }
-            let (place, count) = (places.get(&key).copied(), of_kind.entry(key.0).or_default());
+            let place = places.get(&key).copied();
             present.extend(place);
-            let is_news = match place {
-                Some(place) => finding.severity < self.firing[place].0.severity,
-                None => *count < FIRING_PER_KIND_MAX,
-            };
-            if is_news && report.muted_until(finding).is_none() {
+            if place.is_none_or(|place| finding.severity < self.firing[place].0.severity) {
                 *count += usize::from(place.is_none());
-                changed.push((place, Alert::new(finding, *since)));
+                let alert = if overflows { Alert::overflow } else { Alert::new };
+                changed.push((place, alert(finding, *since)));
             }
         }
         present.into_iter().for_each(|place| self.firing[place].1 = now + RESOLVE_AFTER);
@@ -186,7 +196,7 @@ mod tests {
     use isthmus_api::health::FindingSeverity::{Urgent, Warning};
 
     use super::*;
-    use crate::api::findings::finding::{Finding, Kind};
+    use crate::api::findings::finding::Kind;
 
     #[test]
     fn a_finding_is_published_when_it_begins_gets_worse_and_has_ended() {
@@ -208,7 +218,7 @@ mod tests {
         assert_eq!(published(10, 1, Urgent), [(AlertState::Firing, Urgent)]);
         assert_eq!(published(15, 1, Warning), []);
         assert_eq!(published(25, 0, Warning), [(AlertState::Resolved, Urgent)]);
-        assert_eq!(published(30, 500, Warning).len(), FIRING_PER_KIND_MAX);
+        assert_eq!(published(30, 500, Warning).len(), FIRING_PER_KIND_MAX + 1);
         assert_eq!(published(35, 500, Warning), []);
     }
 }
