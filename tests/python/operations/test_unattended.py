@@ -10,6 +10,7 @@ import pytest
 
 from broker import Broker, binary
 from cluster import STABLE_LEADER, Cluster
+from encrypted import connect
 from helpers import eventually
 from test_cli import Cli
 from test_management import ask
@@ -74,6 +75,27 @@ def test_scheduled_backups_are_pruned_and_restore(own_isthmus, cli, tmp_path) ->
         assert "paused until" in drill("backup-schedule show")
 
 
+@pytest.mark.single_node("it copies the data directory")
+def test_a_copy_leaves_the_originals_later_backups(own_isthmus, cli, tmp_path) -> None:
+    def wait_for_backups(broker: Broker) -> None:
+        seen = set()
+        eventually(lambda: seen.add(last_backup(broker).get("location")) or len(seen) > 3, 40)
+
+    directory = tmp_path / "backups"
+    directory.mkdir()
+    cli(f"backup-schedule enable {directory} --every 1s --keep 1")
+    own_isthmus.stop()
+    shutil.copytree(own_isthmus.data_dir, tmp_path / "copy")
+    own_isthmus.start()
+    cli = Cli(own_isthmus, tmp_path)
+    wait_for_backups(own_isthmus)
+    cli(f"backup-schedule enable {directory} --every 300d")
+    eventually(lambda: not cli.json("backup-schedule show")["running"])
+    with Broker(tmp_path / "copy") as copy:
+        wait_for_backups(copy)
+    assert Path(last_backup(own_isthmus)["location"]).exists()
+
+
 def test_a_failing_backup_is_reported_and_retried(own_isthmus, cli, tmp_path) -> None:
     directory = tmp_path / "backups"
     directory.mkdir()
@@ -127,6 +149,58 @@ def test_findings_are_published_unless_they_are_muted(own_isthmus, cli) -> None:
 
 
 @pytest.mark.heavy
+def test_muted_findings_and_alarms_do_not_suppress_alerts(own_isthmus, cli) -> None:
+    def received(kind: str) -> list[str | None]:
+        request = {"count": 10, "visibility_timeout": 600}
+        for one in ask(own_isthmus, "POST", "queues/%2F/inbox/receive", request).json["messages"]:
+            bodies.append(json.loads(json.loads(one["body"])["Message"]))
+        return [one["about"].get("name") for one in bodies if one["kind"] == kind]
+
+    bodies = []
+    subscribe_inbox(own_isthmus, cli)
+    for number in range(11):
+        fill(own_isthmus, f"q{number}", 1)
+        cli(f"queues pause q{number}")
+    cli("alert-topic enable operations")
+    eventually(lambda: len(received("queue_paused")) == 11, 30)
+    names = received("queue_paused")
+    assert names.count(None) == 1
+    for name in filter(None, names):
+        cli(f"findings mute queue_paused {name} --for 1h")
+    eventually(lambda: {f"q{n}" for n in range(11)} <= set(received("queue_paused")), 30)
+
+    own_isthmus.stop()
+    own_isthmus.settings["alarms.disk_free"] = "1000TiB"
+    own_isthmus.start()
+    eventually(lambda: received("disk_alarm"), 30)
+
+
+def test_queues_with_a_ttl_or_a_bridge_are_reported_after_a_restart(own_isthmus, cli) -> None:
+    def reported(kind: str) -> set[str]:
+        findings = api(own_isthmus, "GET", "findings")[1]["findings"]
+        return {one["about"]["name"] for one in findings if one["kind"] == kind}
+
+    arguments = {"x-message-ttl": 86_400_000, "x-dead-letter-exchange": "amq.fanout"}
+    with connect(own_isthmus) as connection:
+        channel = connection.channel()
+        for queue in "orders", "delay":
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+        channel.basic_consume("orders", print)
+        connection.sleep(3)
+        kinds(own_isthmus)
+    fill(own_isthmus, "bridged", 0)
+    cli("queues pause bridged")
+    ends = {"src-uri": "amqp://", "src-queue": "bridged", "dest-uri": "amqp://", "dest-queue": "out"}
+    api(own_isthmus, "PUT", "parameters/shovel/%2F/bridge", {"value": ends})
+    own_isthmus.stop()
+    own_isthmus.start()
+    message = {"properties": {}, "payload": "order", "payload_encoding": "string"}
+    for queue in "delay", "orders", "bridged":
+        api(own_isthmus, "POST", "exchanges/%2F/amq.default/publish", message | {"routing_key": queue})
+    eventually(lambda: reported("no_consumer") == {"orders"}, 45)
+    assert reported("queue_paused") == {"bridged"}
+
+
 def test_the_next_leader_continues_backups_and_alerts(tmp_path: Path) -> None:
     (tmp_path / "backups").mkdir()
     with Cluster(tmp_path, STABLE_LEADER) as cluster:

@@ -2,45 +2,61 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::api::stats::time_text;
 
-/// Like `20270104T020000Z`, where a 0 stands for a digit.
-const TIME_SHAPE: &str = "00000000T000000Z";
+/// Like `20270104T020000Z-1a2b3c4d`, where a 0 stands for a digit, and an x for one of the term's tag.
+const SHAPE: &str = "00000000T000000Z-xxxxxxxx";
 
-/// The names of one cluster. Clusters can share a destination, and never delete each other's backups.
+/// The backups of older terms are no longer deleted.
+const TERMS_MAX: usize = 1000;
+
+/// The terms that have made backups, oldest first: each one's random tag, and its latest name.
+///
+/// A copy of the data directory has the same cluster ID, but not what the original adds to this.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Terms(Vec<(String, String)>);
+
+/// The names of one cluster's backups. Clusters can share a destination, and so can copies of one.
 #[derive(Clone)]
 pub(super) struct Names {
     pub(super) prefix: String,
+    pub(super) terms: Terms,
 }
 
 impl Names {
-    pub(super) fn of(cluster_id: &str) -> Names {
+    pub(super) fn of(cluster_id: &str, terms: Terms) -> Names {
         let hash = Sha256::digest(cluster_id);
-        Names {
-            prefix: format!(
-                "isthmus-{:08x}-",
-                u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
-            ),
-        }
+        let id = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
+        Names { prefix: format!("isthmus-{id:08x}-"), terms }
     }
 
-    pub(super) fn at(&self, ms: u64) -> String {
-        let time = time_text(ms).replace(['-', ':'], "");
-        format!("{}{}Z", self.prefix, time.split('.').next().unwrap_or_default())
+    /// A name for a new backup. Store [`Names::terms`] before it is used.
+    pub(super) fn add(&mut self, ms: u64, term_tag: u32) -> String {
+        let (time, tag) = (time_text(ms).replace(['-', ':'], ""), format!("{term_tag:08x}"));
+        let name = format!("{}{}Z-{tag}", self.prefix, time.split('.').next().unwrap_or_default());
+        let terms = &mut self.terms.0;
+        let before = terms.pop_if(|(last, _)| *last == tag).map(|(_, latest)| latest);
+        terms.push((tag, before.unwrap_or_default().max(name.clone())));
+        terms.drain(..terms.len().saturating_sub(TERMS_MAX));
+        name
     }
 
-    /// The backup's name with which `text` begins, and the rest.
+    /// The own backup's name with which `text` begins, and the rest.
     pub(super) fn split<'t>(&self, text: &'t str) -> Option<(&'t str, &'t str)> {
-        let time = text.strip_prefix(&self.prefix)?.get(..TIME_SHAPE.len())?;
-        let fits = |(byte, shape): (u8, u8)| {
-            if shape == b'0' { byte.is_ascii_digit() } else { byte == shape }
+        let variable = text.strip_prefix(&self.prefix)?.get(..SHAPE.len())?;
+        let fits = |(byte, shape): (u8, u8)| match shape {
+            b'0' => byte.is_ascii_digit(),
+            b'x' => byte.is_ascii_hexdigit(),
+            _ => byte == shape,
         };
-        time.bytes()
-            .zip(TIME_SHAPE.bytes())
-            .all(fits)
-            .then(|| text.split_at(self.prefix.len() + TIME_SHAPE.len()))
+        let (name, rest) = text.split_at(self.prefix.len() + SHAPE.len());
+        let made =
+            |(tag, latest): &(String, String)| name.ends_with(tag) && name <= latest.as_str();
+        (variable.bytes().zip(SHAPE.bytes()).all(fits) && self.terms.0.iter().any(made))
+            .then_some((name, rest))
     }
 }
 
@@ -60,15 +76,27 @@ mod tests {
 
     #[test]
     fn only_own_names_are_recognized() {
-        let names = Names::of("a");
-        let name = names.at(86_400_000 + 3_723_004);
-        assert_eq!(name, "isthmus-ca978112-19700102T010203Z");
+        let mut names = Names::of("a", Terms::default());
+        let name = names.add(86_400_000 + 3_723_004, 1);
+        assert_eq!(name, "isthmus-ca978112-19700102T010203Z-00000001");
         assert_eq!(names.split(&format!("{name}.partial")), Some((&*name, ".partial")));
+        let foreign = Names::of("b", Terms::default()).add(0, 1);
         for other in
-            [&*Names::of("b").at(0), "isthmus-ca978112-before-the-upgrade", "isthmus-ca978112-1"]
+            [&*foreign, "isthmus-ca978112-before-the-upgrade-00000001", "isthmus-ca978112-1"]
         {
             assert_eq!(names.split(other), None, "{other}");
         }
+    }
+
+    #[test]
+    fn a_copy_and_its_original_share_only_earlier_backups() {
+        let mut original = Names::of("a", Terms::default());
+        let shared = original.add(1000, 1);
+        let mut copy = original.clone();
+        let names = [shared, original.add(2000, 1), original.add(3000, 2), copy.add(3000, 3)];
+        let owned = |by: &Names| names.each_ref().map(|name| by.split(name).is_some());
+        assert_eq!(owned(&original), [true, true, true, false]);
+        assert_eq!(owned(&copy), [true, false, false, true]);
     }
 
     #[test]

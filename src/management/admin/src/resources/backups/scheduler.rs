@@ -16,7 +16,10 @@ use super::names::Names;
 use super::s3::Folder;
 use super::{BackupS3, STATE, Scheduled, directory, manual};
 use crate::api::view::spawn_blocking;
-use crate::api::{Api, ApiError};
+use crate::api::{Api, ApiError, stored};
+
+/// Outlasts the schedule, so that retention continues if it is enabled again.
+const TERMS: &str = "backups.terms";
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -51,14 +54,15 @@ async fn blocking<T: Send + 'static>(
 
 impl Scheduler {
     /// Makes a backup if one is due. Returns whether it has failed.
-    async fn run_if_due(&self) -> Result<bool, ApiError> {
+    async fn run_if_due(&self, term_tag: u32) -> Result<bool, ApiError> {
         let is_due = |it: &Scheduled| !it.is_paused && it.due_at(now_ms()) <= now_ms();
         if Scheduled::read(&self.api.recent_settings()?).filter(is_due).is_none() {
             return Ok(false);
         }
         // The committed settings decide, because the recent ones can lag at the start of a term.
+        let settings = self.api.settings().await?;
         let Some(Scheduled { schedule, mut progress, .. }) =
-            Scheduled::read(&self.api.settings().await?).filter(is_due)
+            Scheduled::read(&settings).filter(is_due)
         else {
             return Ok(false);
         };
@@ -66,9 +70,11 @@ impl Scheduler {
             // A first backup that hangs must become overdue too.
             self.api.set_state(STATE, &progress).await?;
         }
-        let (names, timestamp) =
-            (Names::of(&self.api.cluster_id().ok_or(ApiError::Unavailable)?), now_ms());
-        let name = names.at(timestamp);
+        let cluster_id = self.api.cluster_id().ok_or(ApiError::Unavailable)?;
+        let mut names = Names::of(&cluster_id, stored::state(&settings, TERMS).unwrap_or_default());
+        let timestamp = now_ms();
+        let name = names.add(timestamp, term_tag);
+        self.api.set_state(TERMS, &names.terms).await?;
         let location = format!("{}/{name}", schedule.destination.trim_end_matches('/'));
         progress.error = match self.back_up(&schedule, &names, &name).await {
             Ok(bytes) => {
@@ -179,11 +185,12 @@ impl LeaderService for Scheduler {
         "backups"
     }
 
-    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
-        Box::pin(async {
+    fn lead<'a>(&'a mut self, environment: &'a Environment) -> BoxFuture<'a, ()> {
+        let term_tag = u32::from_le_bytes(environment.random());
+        Box::pin(async move {
             let mut pause = PERIOD;
             loop {
-                let has_failed = self.run_if_due().await.unwrap_or(false);
+                let has_failed = self.run_if_due(term_tag).await.unwrap_or(false);
                 self.api.backups.is_running.store(false, Ordering::Relaxed);
                 pause = match has_failed {
                     true => (pause * 2)
