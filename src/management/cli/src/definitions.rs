@@ -55,6 +55,9 @@ enum DefinitionsCommand {
     },
 }
 
+const UNCHECKED_PASSWORDS: &str = "note: passwords are not compared if they are in plain text, or the \
+                                   broker has rehashed them; an import sets them";
+
 pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref();
     match &args.command {
@@ -77,9 +80,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
             broker.show(&preview, &text);
             preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
             if has_unchecked {
-                complain(
-                    &"note: passwords are not compared if they are in plain text, or the broker has rehashed them",
-                );
+                complain(&UNCHECKED_PASSWORDS);
             }
             if !lines.is_empty() {
                 return Err(ManageError::Drift(file.display().to_string()));
@@ -91,7 +92,11 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
                 let what = format!("{what}, and --strict is set");
                 Err(ManageError::File { path: file.display().to_string(), what })
             };
-            let unknown = Document::parse(&content).unwrap_or_default().unknown_fields();
+            let document = Document::parse(&content).unwrap_or_default();
+            if review.dry_run && document.has_foreign_passwords() {
+                complain(&UNCHECKED_PASSWORDS);
+            }
+            let unknown = document.unknown_fields();
             unknown.iter().for_each(|one| complain(&ignored(one)));
             if *strict && !unknown.is_empty() {
                 return refuse("nothing was imported, because the file has unknown fields");

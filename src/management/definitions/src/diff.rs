@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_api::definitions::{identity, sections};
 use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview, ValueChange};
+use isthmus_auth::PasswordHash;
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
@@ -92,10 +93,20 @@ fn by_identity(
     document.section(section).iter().filter_map(keyed).collect()
 }
 
+fn password_hash(user: &Object) -> Option<PasswordHash> {
+    let algorithm = user.get("hashing_algorithm").and_then(Value::as_str);
+    PasswordHash::read(user.get("password_hash")?.as_str()?, algorithm).ok()
+}
+
 fn changed_values(section: &str, mut old: Object, mut new: Object) -> Vec<ValueChange> {
-    // The broker replaces a hash of another algorithm at the next login.
-    if old.get("hashing_algorithm") != new.get("hashing_algorithm") {
-        new.retain(|field, _| field != "password_hash" && field != "hashing_algorithm");
+    if let (Some(before), Some(after)) = (password_hash(&old), password_hash(&new)) {
+        // The broker replaces an imported hash at the next login.
+        let is_rehashed =
+            matches!((&before, &after), (PasswordHash::Argon2id(_), PasswordHash::Imported(_)));
+        if is_rehashed || before == after {
+            new.remove("password_hash");
+        }
+        new.remove("hashing_algorithm");
     }
     old.retain(|field, _| new.contains_key(field));
     new.retain(|field, _| old.contains_key(field));
@@ -144,9 +155,10 @@ fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> V
 impl Document {
     /// Whether it has passwords in plain text, or hashes that the broker replaces at the next login.
     pub fn has_foreign_passwords(&self) -> bool {
-        self.section("users").iter().any(|user| match user["password_hash"].as_str() {
-            Some(hash) => !hash.is_empty() && !hash.starts_with("$argon2"),
-            None => user["password"].is_string(),
+        let mut users = self.section("users").iter().filter_map(Value::as_object);
+        users.any(|user| match password_hash(user) {
+            Some(hash) => matches!(hash, PasswordHash::Imported(_)),
+            None => user.get("password").is_some_and(Value::is_string),
         })
     }
 }
