@@ -38,14 +38,16 @@ const OBJECTS: &[(&str, &str, &str)] = &[
     ("table-schemas/{v}/{a}", "table schema {a}", "table-schemas list"),
     ("topics/{v}/{a}/subscriptions/{b}", "subscription {b} of topic {a}", "topics subscriptions {a}"),
     ("topics/{v}/{a}", "topic {a}", "topics list"),
+    ("user-limits/{a}", "user {a}", "users list"),
     ("users/{a}", "user {a}", "users list"),
 ];
 
 /// Other paths that continue with a virtual host, besides those of [`OBJECTS`].
-const IN_VHOST: [&str; 10] = [
+const IN_VHOST: [&str; 11] = [
     "consumers/",
     "definitions/",
     "federation-links/",
+    "message-search/",
     "migrations/",
     "mqtt/retained/",
     "query-checks/",

@@ -191,7 +191,7 @@ impl Permanent {
 impl Undo {
     pub(crate) fn verb(&self) -> &'static str {
         match self {
-            Undo::Previewed(TrashPreview { kept: true, .. }) => "Delete",
+            Undo::Previewed(TrashPreview { kept: true, transient_messages: 0, .. }) => "Delete",
             _ => "Permanently delete",
         }
     }

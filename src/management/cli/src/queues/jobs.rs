@@ -25,7 +25,7 @@ pub(super) struct RedriveArgs {
     #[arg(long, value_name = "SELECTOR")]
     selector: Option<String>,
     /// Only messages whose body contains this text
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     text: Option<String>,
     /// Show what would happen, and change nothing
     #[arg(long)]
