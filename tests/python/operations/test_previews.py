@@ -39,6 +39,8 @@ def ready(cli: Cli, queue: str) -> int:
         ("max-length-bytes=100", 25, "discarded"),
         ("max-length=10 overflow=reject-publish", 50, "discarded"),
         ("max-length=10 dead-letter-queue=DLQ.{queue}", 10, "dead_lettered"),
+        ("max-length=10 dead-letter-exchange=misspelt", 10, "discarded"),
+        ("max-length=10 dead-letter-exchange= dead-letter-routing-key=misspelt", 10, "discarded"),
         ("last-value-key=key", 1, "at_risk"),
     ],
 )
@@ -53,6 +55,48 @@ def test_a_policy_removes_what_its_preview_says(isthmus, cli, name, keys, left, 
     cli(create)
     eventually(lambda: ready(cli, name) == left)
     cli(f"policies delete {name}")
+
+
+def test_a_preview_follows_dead_letters_and_counts_held_messages(isthmus, cli, name) -> None:
+    def preview(keys: str) -> tuple[int, int, int]:
+        created = cli.json(f"policies create {name} ^{name}$ max-length=10 {keys} --dry-run")
+        (queue,) = created["effects"]["queues"]
+        return queue["discarded"], queue["dead_lettered"], queue["at_risk"]
+
+    fill(isthmus, name, 50)
+    fill(isthmus, f"{name}-dead", 0)
+    cli(f"exchanges create {name} --type direct")
+    exchange = f"dead-letter-exchange={name}"
+    assert preview(exchange) == (40, 0, 0)
+    cli(f"bindings create {name} {name}-dead dead")
+    assert preview(exchange) == (0, 0, 40)
+    assert preview(f"{exchange} dead-letter-routing-key=dead") == (0, 40, 0)
+    with connect(isthmus) as connection:
+        channel = connection.channel()
+        assert all(channel.basic_get(name)[0] for _ in range(45))
+        assert preview("") == (0, 0, 40)
+
+
+def test_a_policy_that_would_delete_messages_is_not_restored(own_isthmus, tmp_path) -> None:
+    cli = Cli(own_isthmus, tmp_path)
+    for count in 5, 50:
+        cli(f"policies create p{count} ^q{count}$ max-length=10")
+        cli(f"policies delete p{count}")
+        entry = cli.json("audit-log list")[0]["id"]
+        fill(own_isthmus, f"q{count}", count)
+        assert ("would delete messages" in cli(f"audit-log restore {entry}")) == (count == 50)
+        assert ready(cli, f"q{count}") == count
+    assert [policy["name"] for policy in cli.json("policies list")] == ["p5"]
+
+
+def test_a_rotated_password_is_a_difference(own_isthmus, tmp_path) -> None:
+    cli, file = Cli(own_isthmus, tmp_path), tmp_path / "definitions.json"
+    api(own_isthmus, "PUT", "users/app", {"password": "typed password", "tags": ""})
+    cli(f"definitions export {file}")
+    assert "no differences" in cli(f"definitions diff {file}")
+    cli("users update app --generate-password")
+    cli(f"definitions diff {file}", code=1)
+    assert "password_hash" in cli(f"definitions import {file} --dry-run")
 
 
 def test_skipped_queues_and_replaced_policies_are_named(isthmus, cli, name) -> None:

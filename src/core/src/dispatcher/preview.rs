@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isthmus_model::{Overflow, QueueId, QueueOptions};
+use isthmus_model::{Overflow, QueueId, QueueOptions, Table};
 
 use super::Dispatcher;
 use super::queues::Queue;
@@ -16,7 +16,8 @@ pub struct PolicyImpact {
     pub over_limit: u64,
     /// Whether those go to a dead-letter target.
     pub dead_letters: bool,
-    /// The most further messages that a TTL, retention, last-value key or the queue's expiry removes.
+    /// The most further messages that are lost: to a TTL, retention, a last-value key or the queue's
+    /// expiry, to the length limits once they are ready, or as dead letters that match no binding.
     pub at_risk: u64,
 }
 
@@ -96,8 +97,43 @@ impl Dispatcher {
             Some(_) if new_key != old_key => rest.saturating_sub(1),
             _ => 0,
         };
-        let dead_letters = after.dead_letter_exchange.is_some()
-            || new.definition().is_some_and(|it| it.dead_letter_queue.is_some());
-        PolicyImpact { over_limit, dead_letters, at_risk }
+        let stats = queue.stats();
+        let hidden = stats.unacked + stats.delayed;
+        let has_lower_limit = overflow == Overflow::DropHead
+            && (is_lower(length_max, before.length_max) || is_lower(bytes_max, before.bytes_max));
+        // The sizes of those messages are not known here.
+        let later = match bytes_max {
+            _ if !has_lower_limit => 0,
+            Some(_) => hidden,
+            None => excess((rest + hidden, 0), length_max, None),
+        };
+        let route = match new.definition().is_some_and(|it| it.dead_letter_queue.is_some()) {
+            true => Some(true),
+            false => self.has_dead_letter_route(queue, &after),
+        };
+        let (over_limit, at_risk) = match route {
+            Some(true) => (over_limit, at_risk),
+            Some(false) => (over_limit, at_risk + later),
+            None => (0, at_risk + later + over_limit),
+        };
+        PolicyImpact { over_limit, dead_letters: route == Some(true), at_risk }
+    }
+
+    /// Whether dead letters would reach another queue; `None` if that depends on each message.
+    fn has_dead_letter_route(&self, queue: &Queue, options: &QueueOptions) -> Option<bool> {
+        let Some(exchange) = &options.dead_letter_exchange else { return Some(false) };
+        let (topology, key) = (self.topology(), options.dead_letter_routing_key.as_deref());
+        let (keys, mut targets) = ([key.unwrap_or(&queue.def.name)], Vec::new());
+        let mut headers = Table::default;
+        if topology.route(&queue.vhost, exchange, &keys, &mut headers, &mut targets).is_err() {
+            return Some(false);
+        }
+        let is_bound = topology
+            .bindings_from(&queue.vhost, exchange)
+            .is_ok_and(|mut all| all.next().is_some());
+        match targets.iter().any(|target| *target != queue.id) {
+            false if is_bound => None,
+            is_routed => Some(is_routed),
+        }
     }
 }

@@ -36,7 +36,7 @@ pub struct QueueEffect {
     pub discarded: u64,
     /// The same, if the queue has a dead-letter target.
     pub dead_lettered: u64,
-    /// The most further messages that a TTL, retention, last-value key or queue expiry removes.
+    /// The most further messages that can be lost, for example to a TTL or a last-value key.
     pub at_risk: u64,
 }
 

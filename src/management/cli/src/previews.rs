@@ -38,7 +38,7 @@ fn describe(queue: &QueueEffect) -> String {
     for (count, before, after) in [
         (queue.discarded, "", "would be deleted"),
         (queue.dead_lettered, "", "would be dead-lettered"),
-        (queue.at_risk, "up to ", "would expire or be replaced"),
+        (queue.at_risk, "up to ", "could be deleted"),
     ] {
         parts.extend((count > 0).then(|| format!("{before}{} {after}", counted(count, "message"))));
     }

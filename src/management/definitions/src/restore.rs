@@ -20,8 +20,8 @@ use crate::{Definitions, Error, LeftOut, LeftOutCode, apply, export};
 
 impl Definitions {
     /// Creates `deleted` again, as far as it is missing. Returns what cannot be restored: because a
-    /// new object has its name, it belongs to something that does not exist, or it is an access key
-    /// that `access_keys` can no longer decrypt.
+    /// new object has its name, it belongs to something that does not exist, it would delete messages,
+    /// or it is an access key that `access_keys` can no longer decrypt.
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
@@ -55,8 +55,11 @@ async fn restore(
             // An undo that was interrupted has brought it back.
             Definition::Setting { key, value } if settings.get(&key) == Some(&value) => continue,
             Definition::Setting { key, value } => {
-                let why = why_not(&settings, &key, &value, &users)
+                let mut why = why_not(&settings, &key, &value, &users)
                     .or_else(|| why_unusable(access_keys, &key, &value));
+                if why.is_none() {
+                    why = why_harmful(target, &key, &value).await?;
+                }
                 if let Some((code, reason, action)) = why {
                     left_out.push(LeftOut::new(section, &entry, code, reason, action));
                     continue;
@@ -151,6 +154,21 @@ fn why_not(
         }
         _ => None,
     }
+}
+
+/// Why a policy is not restored, if so: its queues may have grown beyond its limits since.
+async fn why_harmful(
+    target: &Definitions,
+    key: &SettingKey,
+    value: &Arc<Table>,
+) -> Result<Option<WhyNot>, Error> {
+    if !matches!(key.kind, SettingKind::Policy | SettingKind::OperatorPolicy) {
+        return Ok(None);
+    }
+    let effects = target.policy_effects(vec![(key.clone(), Some(Arc::clone(value)))]).await?;
+    let action = "create it again from `isthmus audit-log show`, and review its preview";
+    let why = (LeftOutCode::Limit, "it would delete messages that are queued now", action);
+    Ok((effects.discarded + effects.at_risk > 0).then_some(why))
 }
 
 /// Why an access key would not work any more, if so: the key ring may have got other keys since.

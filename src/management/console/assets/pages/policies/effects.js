@@ -24,7 +24,7 @@ export function lossOf(effects) {
 const surprisesOf = ({ replaced_policy: replaced, keys, skipped_because: why, discarded, dead_lettered: moved, at_risk: risk }) => [
   discarded > 0 && `${counted(discarded, 'message')} would be deleted`,
   moved > 0 && `${counted(moved, 'message')} would be dead-lettered`,
-  risk > 0 && `up to ${counted(risk, 'message')} would expire or be replaced`,
+  risk > 0 && `up to ${counted(risk, 'message')} could be deleted`,
   why && `skipped, because ${why}`,
   replaced && [`loses the policy ${replaced}`, keys.filter((key) => key.new === undefined).map((key) => key.field).join(', ')]
     .filter(Boolean).join(', and with it '),
