@@ -111,7 +111,7 @@ pub struct BrokerOptions {
     pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions always collect QoS 0 messages.
     pub queues_offline_qos0: bool,
-    /// The stored copies that a fan-out places per turn: [`crate::FAN_OUT_SLICE`], except in tests.
+    /// A publish to more queues is sliced: [`crate::FAN_OUT_SLICE`], except in tests.
     pub fan_out_slice: u32,
     /// The least time between two small entries of the log.
     pub commit_interval: Duration,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Annotations, Batch, QueueId, Time};
 
-/// The stored copies that take a few milliseconds to place.
+/// A publish to more queues is sliced, because its copies take a few milliseconds to place.
 pub const FAN_OUT_SLICE: u32 = 1000;
 
 /// Identifies a fan-out. Later ones have larger ids.

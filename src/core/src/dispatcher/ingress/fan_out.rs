@@ -16,6 +16,9 @@ use crate::fan_out::{FanOut, FanOutId, Progress};
 /// The approximate size of a placement in the log.
 const PLACEMENT_BYTES: u64 = 8;
 
+/// Another client's confirm waits for several slices, on the leader and on a follower.
+const SLICE_COPIES_MAX: u32 = 250;
+
 /// A stored copy takes about as long as this many transient ones.
 const STORED_COST: u32 = 4;
 
@@ -67,7 +70,7 @@ impl Ingress<'_> {
 
     /// Places the next slice of copies, if it is due.
     pub(crate) fn continue_fan_outs(&mut self) {
-        let mut budget = self.turn.options.fan_out_slice.saturating_mul(STORED_COST);
+        let mut budget = self.turn.options.fan_out_slice.min(SLICE_COPIES_MAX) * STORED_COST;
         let mut entry = self.routing.fan_outs.slice_entry;
         while budget > 0
             && let Some(at) = self.routing.fan_outs.due(self.turn)

@@ -13,7 +13,7 @@ const STEPS_ENOUGH: u64 = 1000;
 
 /// Queues that are served in one turn at the most: a message to all subscribers, or a policy for all
 /// queues, may give each of a hundred thousand something to do.
-const QUEUES_SERVED_MAX: u64 = 4000;
+const QUEUES_SERVED_MAX: u64 = 1000;
 
 /// How many messages of one queue selective consumers examine per turn. At 1 to 2 µs each, this
 /// bounds the latency that scanning a deep backlog adds for other clients.

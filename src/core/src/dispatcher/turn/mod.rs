@@ -202,7 +202,7 @@ pub struct DispatcherOptions {
     pub outbox_bytes_max: u64,
     /// The same for a client that is not fast.
     pub slow_outbox_bytes_max: u64,
-    /// The stored copies that a fan-out places per turn. A publish to more queues is sliced.
+    /// A publish to more queues is sliced, and a slice has at most this many stored copies.
     pub fan_out_slice: u32,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,
