@@ -22,7 +22,7 @@ from broker import Broker
 from figures import print_header, print_row
 from host import cpu_s
 from load_peers import CLIENTS, bench_binary
-from load_sqs import ask, request
+from load_sns import Client
 
 SECONDS = 3
 CORES = (8, 32)
@@ -37,29 +37,30 @@ def bench(broker: Broker, protocol: str, flags: list[str]) -> int:
     return json.loads(subprocess.check_output(command))["check"]["received"]
 
 
-async def sqs(port: int) -> int:
+async def sqs(broker: Broker) -> int:
     """Each of 200 clients sends, receives and deletes one message at a time."""
-    async def client(queue: str) -> int:
-        connection, done = await asyncio.open_connection("127.0.0.1", port), 0
-        await ask(connection, request(port, "CreateQueue", QueueName=queue))
-        send = request(port, "SendMessage", QueueUrl=queue, MessageBody="m" * 1024)
-        receive = request(port, "ReceiveMessage", QueueUrl=queue, WaitTimeSeconds=20)
+    async def work(queue: str) -> int:
+        # An SDK's signer is too slow to keep the broker busy.
+        client, done = await Client.open(broker, "sqs"), 0
+        await client.ask(client.sqs("CreateQueue", QueueName=queue))
+        send = client.sqs("SendMessage", QueueUrl=queue, MessageBody="m" * 1024)
+        receive = client.sqs("ReceiveMessage", QueueUrl=queue, WaitTimeSeconds=20)
         while time.monotonic() < end:
-            await ask(connection, send)
-            handle = (await ask(connection, receive))[1]["Messages"][0]["ReceiptHandle"]
-            await ask(connection, request(port, "DeleteMessage", QueueUrl=queue, ReceiptHandle=handle))
+            await client.ask(send)
+            handle = json.loads(await client.ask(receive))["Messages"][0]["ReceiptHandle"]
+            await client.ask(client.sqs("DeleteMessage", QueueUrl=queue, ReceiptHandle=handle))
             done += 1
-        connection[1].close()
+        client.writer.close()
         return done
 
     end = time.monotonic() + SECONDS
-    return sum(await asyncio.gather(*(client(f"q{number % 20}") for number in range(200))))
+    return sum(await asyncio.gather(*(work(f"q{number % 20}") for number in range(200))))
 
 
 LOADS: dict[str, Callable[[Broker], int]] = {
     "AMQP, persistent": lambda broker: bench(broker, "amqp", CLIENTS),
     "MQTT, QoS 1, clean sessions": lambda broker: bench(broker, "mqtt", MQTT),
-    "SQS: send, receive and delete": lambda broker: asyncio.run(sqs(broker.ports["aws"])),
+    "SQS: send, receive and delete": lambda broker: asyncio.run(sqs(broker)),
 }
 
 

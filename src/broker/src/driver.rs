@@ -17,6 +17,12 @@ pub trait Driver: Send + Sync + 'static {
     /// As [`Driver::submit`], from a thread that has better things to do than to run a turn:
     /// those that write the log and read streams.
     fn submit_elsewhere(&self, input: Input);
+
+    /// As [`Driver::submit`], but the tasks that are ready run first, so that their input shares the
+    /// turn. For callers that have one small command each, such as HTTP requests.
+    fn submit_batched(&self, input: Input) {
+        self.submit(input);
+    }
 }
 
 /// An inbox, and a lock around the engine: whoever submits tries the lock and, if it is free, runs
@@ -29,6 +35,8 @@ pub struct Combining {
     pressure: Arc<Pressure>,
     /// Wakes the task that runs the turns which submitters leave undone.
     helper: Arc<Notify>,
+    /// Wakes the task that runs a turn for batched input.
+    batcher: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -36,6 +44,8 @@ struct Inbox {
     inputs: Vec<Input>,
     /// Bytes of the messages among them.
     bytes: usize,
+    /// Whether a turn is about to take the inputs, without waiting for a batch.
+    is_due: bool,
 }
 
 struct Work {
@@ -59,17 +69,22 @@ const INBOX_BYTES_MAX: usize = 512 << 10;
 /// How long it waits at the most. Its other connections wait with it.
 const WAIT_MAX: Duration = Duration::from_millis(2);
 
+/// Larger batches would gain nothing, because their messages take longer than the turn.
+const BATCH_BYTES_MAX: usize = 128 << 10;
+
 impl Combining {
-    /// Drives `engine`; its helper runs on the current tokio runtime until the driver is dropped.
+    /// Drives `engine`; its tasks run on the current tokio runtime until the driver is dropped.
     pub fn start(engine: Engine) -> Arc<Combining> {
-        let helper = Arc::new(Notify::new());
+        let (helper, batcher) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let driver = Arc::new(Combining {
             inbox: Mutex::default(),
             pressure: Arc::clone(&engine.pressure),
             engine: Mutex::new(Work { engine, inputs: Vec::new() }),
             helper: Arc::clone(&helper),
+            batcher: Arc::clone(&batcher),
         });
         isthmus_tasks::critical("engine", help(Arc::downgrade(&driver), helper)).spawn();
+        isthmus_tasks::critical("engine-batches", batch(Arc::downgrade(&driver), batcher)).spawn();
         driver
     }
 
@@ -119,6 +134,7 @@ impl Inbox {
     fn take(&mut self, inputs: &mut Vec<Input>) {
         std::mem::swap(&mut self.inputs, inputs);
         self.bytes = 0;
+        self.is_due = false;
     }
 }
 
@@ -128,6 +144,7 @@ impl Driver for Combining {
         let mut inbox = self.inbox.lock();
         inbox.inputs.push(input);
         inbox.bytes += bytes;
+        inbox.is_due = true;
         let has_changed = self.pressure.set_inbox_bytes(inbox.bytes);
         let waits = bytes > 0 && inbox.bytes >= INBOX_BYTES_MAX;
         drop(inbox);
@@ -143,11 +160,30 @@ impl Driver for Combining {
     fn submit_elsewhere(&self, input: Input) {
         let mut inbox = self.inbox.lock();
         inbox.inputs.push(input);
-        let first = inbox.inputs.len() == 1;
+        let was_due = std::mem::replace(&mut inbox.is_due, true);
         drop(inbox);
-        // If earlier input is pending, its submitter drains this input too.
-        if first {
+        if !was_due {
             self.helper.notify_one();
+        }
+    }
+
+    fn submit_batched(&self, input: Input) {
+        let bytes = input.published_bytes();
+        let mut inbox = self.inbox.lock();
+        if inbox.bytes + bytes > BATCH_BYTES_MAX {
+            drop(inbox);
+            return self.submit(input);
+        }
+        inbox.inputs.push(input);
+        inbox.bytes += bytes;
+        let has_changed = self.pressure.set_inbox_bytes(inbox.bytes);
+        let is_first = inbox.inputs.len() == 1;
+        drop(inbox);
+        if has_changed {
+            self.pressure.wake();
+        }
+        if is_first {
+            self.batcher.notify_one();
         }
     }
 }
@@ -162,9 +198,21 @@ async fn help(driver: Weak<Combining>, helper: Arc<Notify>) {
     }
 }
 
+async fn batch(driver: Weak<Combining>, batcher: Arc<Notify>) {
+    loop {
+        batcher.notified().await;
+        tokio::task::yield_now().await;
+        let Some(driver) = driver.upgrade() else { return };
+        if !driver.inbox.lock().inputs.is_empty() {
+            driver.drain();
+        }
+    }
+}
+
 impl Drop for Combining {
     fn drop(&mut self) {
         self.helper.notify_one();
+        self.batcher.notify_one();
     }
 }
 

@@ -40,11 +40,10 @@ async fn inputs_are_all_taken_in_the_order_of_their_thread() {
                             assert_eq!(before, i);
                         };
                         let input = Input::Inspect(Box::new(count));
-                        // Every other thread is like the log's and runs no turns itself.
-                        if thread % 2 == 0 {
-                            driver.submit(input);
-                        } else {
-                            driver.submit_elsewhere(input);
+                        match thread % 3 {
+                            0 => driver.submit(input),
+                            1 => driver.submit_elsewhere(input),
+                            _ => driver.submit_batched(input),
                         }
                     }
                 });
@@ -56,6 +55,27 @@ async fn inputs_are_all_taken_in_the_order_of_their_thread() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn batched_inputs_of_ready_tasks_share_a_turn() {
+    let node = setup().start(Arc::new(SimStorage::new(1))).unwrap();
+    let ask = |_| {
+        let driver = node.driver();
+        tokio::spawn(async move {
+            let (tell, told) = tokio::sync::oneshot::channel();
+            driver.submit_batched(Input::Inspect(Box::new(move |engine| {
+                tell.send(engine.turn_times().groups().map(|(_, count)| count).sum()).unwrap();
+            })));
+            told.await.unwrap()
+        })
+    };
+    let mut turns = std::collections::BTreeSet::<u64>::new();
+    for task in Vec::from_iter((0..40).map(ask)) {
+        turns.insert(task.await.unwrap());
+    }
+    // A commit or the timer can start a turn meanwhile.
+    assert!(turns.len() <= 4, "{turns:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

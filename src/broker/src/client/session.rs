@@ -249,7 +249,7 @@ impl ClientSession {
         let checked = self.check(&mut access, command(asked)).await;
         std::mem::forget(unsent);
         if let Some(command) = checked.command {
-            self.common.driver.submit(self.commands(vec![command]));
+            self.common.driver.submit_batched(self.commands(vec![command]));
         }
         if let Some((_, error)) = checked.forbidden {
             self.log_refusal(RefusalKind::Permission, &error);
