@@ -177,7 +177,7 @@ fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
     let ack = rig.send(&Rig::persistent_connect());
     assert_eq!(ack[..4], [0x20, ack[1], 1, 0]);
     let expected = [
-        "window 1000",
+        "window 20",
         "declare mqtt-subscription-idqos1 durable",
         "declare mqtt-subscription-idqos1.nolocal durable",
         "declare mqtt-subscription-idqos0 exclusive",

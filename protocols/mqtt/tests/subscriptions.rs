@@ -55,7 +55,7 @@ fn mqtt5_3_8_4_5_subscriptions_become_bindings() {
     // [MQTT-3.8.4-6]: a reason code for each, in order.
     assert_eq!(rig.send(&bytes), [0x90, 9, 0, 9, 0, 1, 2, 0, 0x87, 0, 2]);
     let expected = [
-        "window 1000",
+        "window 20",
         "declare mqtt-subscription-idqos1 exclusive",
         "attach 1 mqtt-subscription-idqos1 exclusive",
         "declare mqtt-subscription-idqos0 exclusive",
@@ -237,7 +237,7 @@ fn mqtt5_4_8_2_3_group_members_share_a_queue() {
     let mut rig = Rig::persistent();
     assert_eq!(rig.send(&subscribe(1, "$share/g/a/+", 1)), [0x90, 4, 0, 1, 0, 1]);
     let expected = [
-        "window 1000",
+        "window 20",
         "declare mqtt-shared-g/a/+ shared",
         "hold mqtt-shared-g/a/+",
         "bind amq.topic a.* to mqtt-shared-g/a/+",

@@ -13,6 +13,7 @@ from broker import Broker
 from helpers import PATIENCE_S, eventually
 from interop import Amqp
 from ports import Ports
+from test_mqtt_inflight import burst
 
 pytestmark = [
     pytest.mark.mosquitto,
@@ -201,7 +202,7 @@ def test_a_bridge_brings_messages_both_ways_once(at, home, name, version):
     broker = at[at.index("-p") + 1]
     near = home("connection bridge", f"address 127.0.0.1:{broker}", "remote_username guest",
                 "remote_password guest", f"bridge_protocol_version {version}",
-                "restart_timeout 1", f"topic {name}/# both 1")
+                "restart_timeout 1", f"topic {name}/# both 2")
 
     def is_connected():
         """What is retained at home is at the broker too."""
@@ -226,6 +227,11 @@ def test_a_bridge_brings_messages_both_ways_once(at, home, name, version):
         with Subscriber(*there, "-q", "1", "-t", kept, "-C", "1") as other:
             assert [each["payload"] for each in other.messages()] == ["kept"]
         publishes(*here, "-q", "1", "-r", "-t", kept, "-n")
+
+    # Mosquitto drops what exceeds its limit of 20 unfinished QoS 2 messages.
+    with Subscriber(*near, "-q", "1", "-t", f"{name}/burst", "-C", "100") as other:
+        burst(int(broker), f"{name}/burst", 100, qos=2)
+        assert [each["payload"] for each in other.messages()] == [str(n) for n in range(100)]
 
 
 def test_control_characters_do_not_block_a_session(isthmus, at):

@@ -1,5 +1,6 @@
 //! How a connection begins, is kept alive, and ends (section 3.1, 3.2, 3.14, 4.13).
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,8 +53,8 @@ pub(super) struct Peer {
     pub(super) idle: IdleTimer,
     /// The largest packet that it takes, in bytes.
     pub(super) packet_max: u32,
-    /// QoS 1 and 2 deliveries at the most that it has not acknowledged.
-    pub(super) receive_max: u16,
+    /// Its Receive Maximum, if it has stated one.
+    pub(super) receive_max: Option<NonZeroU16>,
     /// Whether it asks for Response Information.
     wants_response_information: bool,
     /// Its Authentication Method, if it uses one.
@@ -71,7 +72,7 @@ impl Peer {
             keep_alive_s: None,
             idle: IdleTimer::new(now),
             packet_max: u32::MAX,
-            receive_max: u16::MAX,
+            receive_max: None,
             wants_response_information: false,
             method: None,
             authenticating: Token::SILENT,
@@ -90,8 +91,8 @@ pub(super) struct Client {
     is_clean: bool,
     /// Milliseconds that the session outlives its connection.
     expiry_ms: u64,
-    /// The same in seconds, if it differs from what the client has asked for and must be told.
-    told_expiry_s: Option<u32>,
+    /// Whether that is less than the client has asked for, so that it must be told.
+    is_expiry_shortened: bool,
     /// Whether the session may exist before or after the connection, so that notes are needed.
     pub(super) lasts: bool,
     /// The will, until the broker has it.
@@ -105,7 +106,7 @@ impl Default for Client {
             is_assigned: false,
             is_clean: true,
             expiry_ms: 0,
-            told_expiry_s: None,
+            is_expiry_shortened: false,
             lasts: false,
             will: None,
         }
@@ -172,7 +173,7 @@ impl MqttSession {
         self.keep_alive(connect);
         for property in connect.properties {
             match property {
-                Property::ReceiveMaximum(n) => self.peer.receive_max = n,
+                Property::ReceiveMaximum(n) => self.peer.receive_max = NonZeroU16::new(n),
                 Property::MaximumPacketSize(n) => self.peer.packet_max = n,
                 Property::RequestResponseInformation(n) => {
                     self.peer.wants_response_information = n == 1;
@@ -240,14 +241,12 @@ impl MqttSession {
         };
         let asked = asked.unwrap_or(0);
         let expiry_ms = asked.min(max);
-        let told_expiry_s =
-            (expiry_ms < asked).then(|| u32::try_from(expiry_ms / 1000).unwrap_or(u32::MAX - 1));
         Client {
             id,
             is_assigned,
             is_clean: connect.clean_start,
             expiry_ms,
-            told_expiry_s,
+            is_expiry_shortened: expiry_ms < asked,
             lasts: expiry_ms > 0,
             // Topics that only the broker publishes to are closed to wills as well. The client gets
             // in all the same: every bridge of Mosquitto has such a will.
@@ -358,7 +357,8 @@ impl MqttSession {
     /// a server says otherwise.
     fn capabilities(&self) -> Result<PropertiesBuf, TooLong> {
         let mut properties = PropertiesBuf::new();
-        if let Some(s) = self.client.told_expiry_s {
+        if self.client.is_expiry_shortened {
+            let s = u32::try_from(self.client.expiry_ms / 1000).unwrap_or(u32::MAX - 1);
             properties.push(Property::SessionExpiryInterval(s))?;
         }
         if self.config.receive_max < u16::MAX {
@@ -563,19 +563,27 @@ impl MqttSession {
         }
     }
 
-    /// When the client counts as gone, or has taken too long to be accepted.
+    /// When the client counts as gone, has taken too long to be accepted, or another timer is due.
     pub(super) fn next_timeout(&self) -> Time {
         match self.phase {
             Phase::Connect { deadline, .. }
             | Phase::Authenticating { deadline, .. }
             | Phase::Entering { deadline, .. }
             | Phase::Opening { deadline, .. } => deadline,
-            Phase::Running => self.peer.idle.deadline(),
+            Phase::Running => self.peer.idle.deadline().min(self.window_stalls_at()),
             Phase::Closed(_) => Time::NEVER,
         }
     }
 
     pub(super) fn timeout(&mut self) {
+        if let Phase::Running = self.phase
+            && self.now >= self.window_stalls_at()
+        {
+            self.grow_window();
+            self.deliver_waiting();
+            self.flush();
+            self.watch_window();
+        }
         if self.now < self.next_timeout() {
             return;
         }

@@ -76,7 +76,7 @@ impl MqttSession {
         if delivery.redelivered
             || len == 0
             || first.checked_add(len - 1) != Some(last)
-            || self.flights.counted() + u32::from(len) > self.inflight_max()
+            || u32::from(len) > self.quota()
             || !self.flights.are_free(first, len)
         {
             return false;

@@ -19,7 +19,7 @@ use super::{MqttSession, SessionConfig};
 use crate::codec::Qos;
 use crate::convert::topic::swapped_text;
 
-/// The window that all deliveries share that the client acknowledges: its Receive Maximum.
+/// The window that all deliveries share that the client acknowledges: see [`super::window`].
 pub(super) const WINDOW: WindowId = WindowId(1);
 
 /// A queue of the session's own; its number is its consumer's.

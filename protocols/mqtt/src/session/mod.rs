@@ -11,6 +11,7 @@
 //! | [`replays`], [`replay_delivery`] | subscriptions to streams |
 //! | [`filters`], [`by_filter`] | which subscriptions a message matches |
 //! | [`outgoing`], [`packet_ids`], [`claims`] | deliveries, and how far each of them is |
+//! | [`window`] | how many deliveries may be in flight |
 //! | [`neighbours`], [`encode_once`] | deliveries that are written together |
 //! | [`withhold`] | deliveries that the user may not read |
 //! | [`gather`] | commands that take effect as a whole, and their answers |
@@ -47,6 +48,7 @@ mod replays;
 mod resume;
 mod shared;
 mod subscribe;
+mod window;
 mod withhold;
 
 use std::collections::VecDeque;
@@ -74,6 +76,7 @@ use outgoing::Waiting;
 use packet_ids::Flights;
 use resume::ByToken;
 use subscribe::Subscriptions;
+use window::Window;
 
 /// A client's connection that speaks MQTT. Most are idle, so what is seldom used is boxed, or in
 /// ordered maps: an empty one is half as large as an empty hash map.
@@ -104,6 +107,7 @@ pub struct MqttSession {
     /// Commands that restore the session, while there are any.
     resuming: Option<Box<ByToken>>,
     flights: Flights,
+    window: Option<Box<Window>>,
     claims: Option<Box<Claims>>,
     waiting: Waiting,
     assigned_aliases: AssignedAliases,
@@ -140,6 +144,7 @@ impl MqttSession {
             subscriptions: Subscriptions::default(),
             resuming: None,
             flights: Flights::beginning_at(own.name_secret as u16),
+            window: None,
             claims: None,
             waiting: Waiting::default(),
             assigned_aliases: AssignedAliases::default(),
@@ -250,6 +255,7 @@ impl Session for MqttSession {
             self.fail(&fault);
         }
         self.flush();
+        self.watch_window();
         if self.is_closed() {
             input.skip(input.len());
         } else if let (Phase::Running, Some(len)) =
@@ -290,6 +296,7 @@ impl Session for MqttSession {
             Event::CreditState { .. } => {}
         }
         self.flush();
+        self.watch_window();
     }
 
     fn handle_timeout(&mut self, now: Time) {

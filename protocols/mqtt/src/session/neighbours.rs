@@ -86,8 +86,7 @@ impl MqttSession {
         let (len_max, id) = match qos {
             Qos::AtMostOnce => (records.len() as u32, 0),
             _ => {
-                let room = self.inflight_max().saturating_sub(self.flights.counted());
-                let len = (records.len() as u32).min(room).min(in_a_row(lane, sequence));
+                let len = (records.len() as u32).min(self.quota()).min(in_a_row(lane, sequence));
                 (len, of_sequence(lane, sequence))
             }
         };

@@ -118,15 +118,6 @@ impl MqttSession {
         }
     }
 
-    /// QoS 1 and 2 deliveries that may be on their way at once [MQTT-3.3.4-9].
-    pub(super) fn inflight_max(&self) -> u32 {
-        u32::from(self.peer.receive_max.min(self.config.inflight_max))
-    }
-
-    pub(super) fn has_quota(&self) -> bool {
-        self.flights.counted() < self.inflight_max()
-    }
-
     /// Delivers one message of `delivery`, which has waited here for `here_ms`; false if it must
     /// wait.
     fn deliver_one(&mut self, delivery: &Delivery, offset: u32, here_ms: u64) -> bool {
@@ -389,6 +380,7 @@ impl MqttSession {
         let Some((held, len)) = self.flights.end_all(id, len) else { return false };
         input.skip(usize::from(len) * PUB_ACK_BYTES);
         self.settle(held, len, Outcome::Accept);
+        self.count_acknowledged(len);
         self.deliver_waiting();
         true
     }
@@ -399,6 +391,8 @@ impl MqttSession {
         if self.client.lasts {
             self.gathered.get_or_insert_default().notes.push(notes::recorded(id, false));
         }
+        // Before 5.0, QoS 2 could not use a larger window.
+        self.count_acknowledged(u16::from(self.version() == Version::V5));
         self.deliver_waiting();
     }
 
@@ -408,6 +402,7 @@ impl MqttSession {
         self.flights.end(id);
         let outcome = if reason.is_error() { Outcome::Reject } else { Outcome::Accept };
         self.settle(held, 1, outcome);
+        self.count_acknowledged(1);
         self.deliver_waiting();
     }
 

@@ -81,6 +81,10 @@ impl Held {
 }
 
 impl Step {
+    fn is_qos2(self) -> bool {
+        !matches!(self, Step::Published(_))
+    }
+
     /// Where the delivery `n` identifiers further is, of deliveries that began as one.
     fn after(self, n: u16) -> Step {
         match self {
@@ -111,13 +115,15 @@ pub(super) struct Flights {
     /// By the first identifier.
     by_id: BTreeMap<u16, Flight>,
     counted: u32,
+    /// Those of them that have QoS 2.
+    counted_qos2: u16,
     /// The identifier given last to a shared subscription's delivery.
     last_shared: u16,
 }
 
 impl Default for Flights {
     fn default() -> Flights {
-        Flights { by_id: BTreeMap::new(), counted: 0, last_shared: u16::MAX }
+        Flights { by_id: BTreeMap::new(), counted: 0, counted_qos2: 0, last_shared: u16::MAX }
     }
 }
 
@@ -135,6 +141,11 @@ impl Flights {
     /// Deliveries of this connection that are not complete (section 4.9).
     pub(super) fn counted(&self) -> u32 {
         self.counted
+    }
+
+    /// Those of them that have QoS 2.
+    pub(super) fn counted_qos2(&self) -> u16 {
+        self.counted_qos2
     }
 
     /// The entry that `id` is of, and where it begins.
@@ -161,6 +172,7 @@ impl Flights {
     pub(super) fn begin(&mut self, id: u16, step: Step, is_counted: bool) {
         debug_assert!(self.step(id).is_none(), "the packet identifier {id} is in use");
         self.counted += u32::from(is_counted);
+        self.counted_qos2 += u16::from(is_counted && step.is_qos2());
         // One more of those that were sent before it.
         if let Some((first, flight)) = self.by_id.range_mut(..id).next_back()
             && let Step::Published(_) = step
@@ -184,7 +196,9 @@ impl Flights {
 
     pub(super) fn go_on(&mut self, id: u16, step: Step) {
         if let Some((first, flight)) = self.entry(id) {
-            let is_counted = flight.is_counted;
+            let Flight { step: before, is_counted, .. } = *flight;
+            self.counted_qos2 -= u16::from(is_counted && before.is_qos2());
+            self.counted_qos2 += u16::from(is_counted && step.is_qos2());
             self.cut(first, id, 1);
             self.by_id.insert(id, Flight { step, len: 1, is_counted });
         }
@@ -192,7 +206,9 @@ impl Flights {
 
     pub(super) fn end(&mut self, id: u16) {
         if let Some((first, flight)) = self.entry(id) {
-            self.counted -= u32::from(flight.is_counted);
+            let Flight { step, is_counted, .. } = *flight;
+            self.counted -= u32::from(is_counted);
+            self.counted_qos2 -= u16::from(is_counted && step.is_qos2());
             self.cut(first, id, 1);
         }
     }
@@ -317,6 +333,8 @@ mod tests {
                 }
                 let counted = each.values().filter(|(_, is_counted)| *is_counted).count();
                 prop_assert_eq!(flights.counted() as usize, counted);
+                let qos2 = each.values().filter(|(step, is_counted)| *is_counted && step.is_qos2());
+                prop_assert_eq!(usize::from(flights.counted_qos2()), qos2.count());
             }
         }
     }

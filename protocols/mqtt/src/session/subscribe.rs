@@ -364,10 +364,10 @@ impl MqttSession {
         ask(self, &|token| Command::Attach(isthmus_contract::Attach { token, ..attach.clone() }));
     }
 
-    /// Gives the window that deliveries share its size, once.
+    /// Gives the window that deliveries share its initial size, once.
     pub(super) fn open_window(&mut self) {
         if !std::mem::replace(&mut self.subscriptions.has_window, true) {
-            let limit = Some(self.inflight_max());
+            let limit = Some(self.window_limit());
             self.commands.push_back(Command::Window { window: WINDOW, limit });
         }
     }

@@ -39,8 +39,8 @@ settings! {
         /// The largest CONNECT. packet_bytes_max limits it too.
         // The default has room for the longest client identifier.
         connect_bytes_max: ByteSize = "128 KiB", range("1 KiB"..="1 MiB");
-        /// The maximum number of unacknowledged QoS 1 and 2 deliveries per client, which may
-        /// request fewer.
+        /// The maximum number of unacknowledged QoS 1 and 2 deliveries per client. A 5.0 client
+        /// may request fewer. Other clients start with 20, and get more if they keep up.
         inflight_max: u32 = 1000, range(1..=65_535);
         /// The maximum number of unacknowledged QoS 1 and 2 publishes per 5.0 client (Receive
         /// Maximum).
