@@ -419,6 +419,11 @@ impl Broker {
         FormatStatus::new(&self.0.formats.borrow(), self.membership())
     }
 
+    /// The format of the log.
+    pub fn format_in_use(&self) -> u32 {
+        self.0.formats.borrow().in_use()
+    }
+
     /// Waits until the log is in the newest format that this node reads, or for as long as
     /// `timeout`. A new cluster takes about a second, and until then cannot store what came with
     /// that format.

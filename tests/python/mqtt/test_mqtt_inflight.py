@@ -72,3 +72,33 @@ def test_mqtt_3_has_at_most_20_unfinished_qos_2_deliveries(port, name):
         assert client.receives_nothing(0.1)
         client.settle(deliveries[0])
         assert client.receive().qos == 1
+
+
+@pytest.mark.parametrize("version", [4, 5])
+def test_a_crashed_publisher_can_reuse_its_packet_ids(own_isthmus, version):
+    def connect(client_id):
+        return Mqtt(own_isthmus.ports["mqtt"], version, client_id, lasts_s=60)
+
+    def send(client, flags, packet_id, topic, payload):
+        body = text(topic) + struct.pack(">H", packet_id) + (b"\0" if version == 5 else b"") + payload
+        client.write(packet(PUBLISH, flags, body))
+        assert client.read(PUBREC).body == struct.pack(">H", packet_id)
+
+    with connect("backend") as backend:
+        backend.subscribe("t/#")
+    with connect("device") as device:
+        for packet_id in range(1, 8):
+            send(device, 4, packet_id, "t/a", b"old")
+    own_isthmus.restart()
+    with connect("device") as device:
+        assert device.subscribe("other") == 1
+        assert device.publish("t/a", b"qos 1") == 0
+        send(device, 4, 3, "t/a", b"new")
+        send(device, 12, 4, "t/a", b"new with DUP")
+        send(device, 4, 5, "t/b", b"old")
+        send(device, 12, 6, "t/a", b"old")
+        send(device, 4, 7, "t/a", b"old")
+    with connect("device") as device:
+        send(device, 12, 3, "t/a", b"new")
+    with connect("backend") as backend:
+        assert [it.payload for it in exactly(backend, 11)[7:]] == [b"qos 1", b"new", b"new with DUP", b"old"]

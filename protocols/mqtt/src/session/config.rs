@@ -69,6 +69,8 @@ pub struct SessionConfig {
     pub name_secret: u128,
     /// Whether `$replay/` filters read streams (`Behaviour::StreamArguments`).
     pub replays: bool,
+    /// Whether unreleased QoS 2 publishes are stored with a digest, which needs data format 6.
+    pub stores_digests: bool,
     /// Set if another server serves the clients: its address (Server Reference of 5.0), empty if it
     /// is not known. Clients are redirected there.
     pub elsewhere: Option<Arc<str>>,
@@ -91,6 +93,8 @@ pub struct OwnConfig {
     pub name_secret: u128,
     /// See [`SessionConfig::replays`].
     pub replays: bool,
+    /// See [`SessionConfig::stores_digests`].
+    pub stores_digests: bool,
 }
 
 impl OwnConfig {
@@ -103,9 +107,18 @@ impl OwnConfig {
             allows_anonymous,
             name_secret,
             replays,
+            stores_digests,
             ..
         } = *config;
-        OwnConfig { id, connect_timeout, has_certificate, allows_anonymous, name_secret, replays }
+        OwnConfig {
+            id,
+            connect_timeout,
+            has_certificate,
+            allows_anonymous,
+            name_secret,
+            replays,
+            stores_digests,
+        }
     }
 }
 
@@ -142,6 +155,7 @@ impl SessionConfig {
             anonymous_fallback: false,
             name_secret: 0,
             replays: true,
+            stores_digests: true,
             elsewhere: None,
             encodings: Encodings(&[]),
         }

@@ -143,7 +143,8 @@ impl MqttSession {
                 if let Answer::Taken { batch, packet_id, qos, record } = answer {
                     *batch = gathered.batches.len();
                     if *qos == Qos::ExactlyOnce && self.client.lasts {
-                        noted.notes.push(notes::received(*packet_id, true));
+                        let digest = self.incoming.digest_of(*packet_id);
+                        noted.notes.push(notes::received(*packet_id, digest));
                         noted.records.push(*record);
                     }
                 }

@@ -82,7 +82,7 @@ impl<'a> SessionImport<'a> {
 
     /// Adds a QoS 2 publish of the client whose PUBREL is due.
     pub fn add_received(&mut self, packet_id: u16) {
-        self.in_flight.push(notes::received(packet_id, true));
+        self.in_flight.push(notes::received(packet_id, None));
     }
 
     /// Adds a QoS 2 delivery whose PUBCOMP is due.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use isthmus_contract::Input;
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::{Batch, ClientProblem, DiscardReason, RecordFlags};
+use sha2::{Digest as _, Sha256};
 
 use super::MqttSession;
 use super::aliases::ClientAliases;
 use super::gather::Answer;
 use super::in_use::InUse;
-use super::notes;
+use super::notes::{self, Digest};
 use super::packet_ids::ById;
 use crate::ReasonCode;
 use crate::codec::{Ack, AckKind, Kind, Publish, Qos, Sender, Shapes, Version, frame};
@@ -22,10 +23,12 @@ use crate::fault::{Fault, Problem};
 const CHUNK_BYTES_MAX: usize = 1 << 30;
 
 /// What is known of a client's publishes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Incoming {
     /// Publishes of this connection that are not answered to the end (section 4.9).
     pub(super) outstanding: u32,
+    /// See [`super::SessionConfig::stores_digests`].
+    stores_digests: bool,
     /// Once there is anything to know: most clients publish nothing, or with QoS 0.
     known: Option<Box<Known>>,
 }
@@ -33,32 +36,62 @@ pub(super) struct Incoming {
 /// What is known of single packet identifiers, and of aliases.
 #[derive(Debug, Default)]
 struct Known {
-    /// Packet identifiers of QoS 2 that are not released, and whether they are among
-    /// [`Incoming::outstanding`]: not those that an earlier connection has brought.
-    received: ById<bool>,
+    /// Publishes of QoS 2 that are not released.
+    received: ById<Received>,
     /// Packet identifiers of publishes of QoS 1 that are not answered.
     unanswered: InUse,
     aliases: ClientAliases,
 }
 
+/// A publish of QoS 2 that is not released.
+#[derive(Clone, Copy, Debug)]
+struct Received {
+    /// Whether it came on this connection, and so is among [`Incoming::outstanding`].
+    is_counted: bool,
+    digest: Option<Digest>,
+}
+
+fn digest(topic: &str, payload: &[u8]) -> Digest {
+    // No topic contains U+0000.
+    let hash = Sha256::new().chain_update(topic).chain_update([0]).chain_update(payload).finalize();
+    std::array::from_fn(|at| hash[at])
+}
+
 impl Incoming {
+    pub(super) fn new(stores_digests: bool) -> Incoming {
+        Incoming { outstanding: 0, stores_digests, known: None }
+    }
+
     fn known(&mut self) -> &mut Known {
         self.known.get_or_insert_default()
     }
 
-    /// Whether a publish of QoS 2 with this packet identifier is not released.
-    fn is_received(&self, id: u16) -> bool {
-        self.known.as_ref().is_some_and(|known| known.received.contains_key(&id))
+    fn received(&self, id: u16) -> Option<Received> {
+        self.known.as_ref()?.received.get(&id).copied()
     }
 
-    /// Notes a packet identifier of QoS 2, and whether it is among [`Incoming::outstanding`].
-    pub(super) fn receive(&mut self, id: u16, is_counted: bool) {
-        self.known().received.insert(id, is_counted);
+    pub(super) fn digest_of(&self, id: u16) -> Option<Digest> {
+        self.received(id)?.digest
     }
 
-    /// Forgets a packet identifier of QoS 2; returns what was noted with it.
+    /// Restores a publish of QoS 2 that an earlier connection has not released.
+    pub(super) fn received_before(&mut self, id: u16, digest: Option<Digest>) {
+        self.known().received.insert(id, Received { is_counted: false, digest });
+    }
+
+    /// Whether a publish of QoS 2 repeats one that is not released. A client that has crashed
+    /// reuses the identifiers of its earlier connection for other messages. DUP cannot tell the two
+    /// apart: it is also set on a new message whose first attempt was lost.
+    fn is_repeated(&self, publish: &Publish<'_>, topic: &str) -> bool {
+        self.received(publish.packet_id).is_some_and(|before| {
+            before.is_counted || before.digest.is_none_or(|it| it == digest(topic, publish.payload))
+        })
+    }
+
+    /// Forgets a packet identifier of QoS 2; returns whether it was among
+    /// [`Incoming::outstanding`].
     pub(super) fn release(&mut self, id: u16) -> Option<bool> {
-        self.known.as_mut()?.received.remove(&id)
+        Some(self.known.as_mut()?.received.remove(&id)?.is_counted)
     }
 
     /// Whether a publish of QoS 1 with this packet identifier is not answered.
@@ -126,7 +159,7 @@ impl MqttSession {
                 break;
             }
             let record = run.drafts.len() as u32;
-            if self.is_new(&publish, record, &mut run.answers) {
+            if self.is_new(&publish, publish.topic, record, &mut run.answers) {
                 if publish.retain {
                     run.retained.push(run.drafts.len());
                 }
@@ -175,7 +208,7 @@ impl MqttSession {
             return Ok(());
         }
         let mut answers = Vec::new();
-        if self.is_new(publish, 0, &mut answers) {
+        if self.is_new(publish, topic, 0, &mut answers) {
             let batch = store(&Message::published(publish, topic), &self.config.exchange);
             let retained: &[usize] = if publish.retain { &[0] } else { &[] };
             let batch = retaining(Arc::unwrap_or_clone(batch), retained);
@@ -193,7 +226,7 @@ impl MqttSession {
     /// Checks the limits that the CONNACK has told, and remembers what an alias stands for.
     fn check_publish(&mut self, publish: &Publish<'_>) -> Result<(), Fault> {
         // [MQTT-3.3.4-7]; before 5.0 clients are told no limit.
-        let is_known = self.incoming.is_received(publish.packet_id);
+        let is_known = self.incoming.received(publish.packet_id).is_some();
         if publish.qos != Qos::AtMostOnce
             && self.version() == Version::V5
             && self.incoming.outstanding >= u32::from(self.config.receive_max)
@@ -217,15 +250,26 @@ impl MqttSession {
 
     /// Whether `publish`, which becomes `record` of its batch, has not come before
     /// [MQTT-4.3.3-10]; adds its answer.
-    fn is_new(&mut self, publish: &Publish<'_>, record: u32, answers: &mut Vec<Answer>) -> bool {
+    fn is_new(
+        &mut self,
+        publish: &Publish<'_>,
+        topic: &str,
+        record: u32,
+        answers: &mut Vec<Answer>,
+    ) -> bool {
         let &Publish { qos, packet_id, .. } = publish;
         if qos != Qos::AtMostOnce {
-            if let Some((kind, reason)) = self.known_as(publish) {
+            if let Some((kind, reason)) = self.known_as(publish, topic) {
                 answers.push(Answer::Say { kind, packet_id, reason, ends: false });
                 return false;
             }
             if qos == Qos::ExactlyOnce {
-                self.incoming.receive(packet_id, true);
+                let is_stored = self.client.lasts && self.incoming.stores_digests;
+                let digest = is_stored.then(|| digest(topic, publish.payload));
+                self.incoming
+                    .known()
+                    .received
+                    .insert(packet_id, Received { is_counted: true, digest });
             } else if self.version() == Version::V5 {
                 self.incoming.known().unanswered.insert(packet_id);
             }
@@ -239,28 +283,23 @@ impl MqttSession {
     /// The answer to a publish whose packet identifier is in use. With QoS 2 it is the same message
     /// again; any other use is reported in 5.0 [MQTT-2.2.1-3]. Earlier versions let clients repeat
     /// publishes at any time.
-    fn known_as(&self, publish: &Publish<'_>) -> Option<(AckKind, ReasonCode)> {
+    fn known_as(&self, publish: &Publish<'_>, topic: &str) -> Option<(AckKind, ReasonCode)> {
         let &Publish { qos, packet_id, .. } = publish;
-        let is_received = self.incoming.is_received(packet_id);
         let kind = match qos {
-            Qos::ExactlyOnce if is_received => {
+            Qos::ExactlyOnce if self.incoming.is_repeated(publish, topic) => {
                 return Some((AckKind::PubRec, ReasonCode::SUCCESS));
             }
             Qos::ExactlyOnce => AckKind::PubRec,
             _ => AckKind::PubAck,
         };
-        let is_in_use = self.version() == Version::V5
-            && (is_received
-                || self.incoming.is_unanswered(packet_id)
-                || self.subscriptions.is_asking(packet_id));
-        is_in_use.then_some((kind, ReasonCode::PACKET_IDENTIFIER_IN_USE))
+        self.is_in_use(packet_id).then_some((kind, ReasonCode::PACKET_IDENTIFIER_IN_USE))
     }
 
-    /// Whether the packet identifier of a SUBSCRIBE or UNSUBSCRIBE is in use, which only 5.0
-    /// reports.
+    /// Whether a packet identifier is in use, which only 5.0 reports. Those of earlier connections
+    /// do not count: a client that has crashed never releases them.
     pub(super) fn is_in_use(&self, packet_id: u16) -> bool {
         self.version() == Version::V5
-            && (self.incoming.is_received(packet_id)
+            && (self.incoming.received(packet_id).is_some_and(|it| it.is_counted)
                 || self.incoming.is_unanswered(packet_id)
                 || self.subscriptions.is_asking(packet_id))
     }
@@ -298,7 +337,7 @@ impl MqttSession {
             _ => ReasonCode::SUCCESS,
         };
         if known.is_some() && self.client.lasts {
-            self.gathered.get_or_insert_default().notes.push(notes::received(packet_id, false));
+            self.gathered.get_or_insert_default().notes.push(notes::released(packet_id));
         }
         let ends = known == Some(true);
         self.gathered.get_or_insert_default().answers.push(Answer::Say {

@@ -140,7 +140,7 @@ impl MqttSession {
             pendings: Pendings::default(),
             has_begun: false,
             has_replays: own.replays,
-            incoming: Incoming::default(),
+            incoming: Incoming::new(own.stores_digests),
             subscriptions: Subscriptions::default(),
             resuming: None,
             flights: Flights::beginning_at(own.name_secret as u16),

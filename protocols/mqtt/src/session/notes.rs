@@ -4,7 +4,7 @@
 //! |-|-|-|
 //! | `s` filter | options, and 4 bytes of Subscription Identifier if it has one | a subscription |
 //! | `q` lane | | a durable queue of its own |
-//! | `p` packet identifier | | a QoS 2 publish of the client is taken, and not released |
+//! | `p` packet identifier | its [`Digest`], from format 6 | a QoS 2 publish of the client is taken, and not released |
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
@@ -31,6 +31,9 @@ const QUEUED_QOS0: u8 = b'o';
 const NO_LOCAL: u8 = 0x04;
 const RETAIN_AS_PUBLISHED: u8 = 0x08;
 const RETAIN_HANDLING_SHIFT: u32 = 4;
+
+/// A hash of a message's topic and payload.
+pub(super) type Digest = [u8; 8];
 
 /// What a subscription was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +102,7 @@ impl Options {
 pub(super) enum StoredNote<'a> {
     Subscription(&'a str, Options),
     Lane(Lane),
-    Received(u16),
+    Received(u16, Option<Digest>),
     Recorded(u16),
     Claimed(u16, &'a [u8]),
     Unused,
@@ -119,7 +122,10 @@ pub(super) fn read(note: &Note) -> Option<StoredNote<'_>> {
             [lane] => Lane::from_number(u64::from(*lane)).map(StoredNote::Lane),
             _ => None,
         },
-        RECEIVED => packet_id().map(StoredNote::Received),
+        RECEIVED => {
+            let digest = note.value.as_deref().and_then(|value| value.try_into().ok());
+            Some(StoredNote::Received(packet_id()?, digest))
+        }
         RECORDED => packet_id().map(StoredNote::Recorded),
         QUEUED_QOS0 => Some(StoredNote::QueuedQos0),
         UNUSED => Some(StoredNote::Unused),
@@ -152,9 +158,15 @@ pub(super) fn lane(lane: Lane) -> Note {
     mark(LANE, &[lane.number() as u8], true)
 }
 
-/// Whether the client's publish `packet_id` is taken and not released.
-pub(super) fn received(packet_id: u16, is_there: bool) -> Note {
-    mark(RECEIVED, &packet_id.to_be_bytes(), is_there)
+/// That the client's publish `packet_id` is taken and not released.
+pub(super) fn received(packet_id: u16, digest: Option<Digest>) -> Note {
+    let value = digest.as_ref().map_or(&[][..], Digest::as_slice);
+    note(RECEIVED, &packet_id.to_be_bytes(), Some(value.into()))
+}
+
+/// That it is released.
+pub(super) fn released(packet_id: u16) -> Note {
+    note(RECEIVED, &packet_id.to_be_bytes(), None)
 }
 
 /// Whether the client has recorded the delivery `packet_id`, which is not complete.
@@ -204,7 +216,9 @@ mod tests {
             assert_eq!(read(&note), Some(StoredNote::Subscription("a/+", options)));
         }
         assert_eq!(read(&lane(Lane::Qos1NoLocal)), Some(StoredNote::Lane(Lane::Qos1NoLocal)));
-        assert_eq!(read(&received(65_535, true)), Some(StoredNote::Received(65_535)));
+        for digest in [None, Some([7; 8])] {
+            assert_eq!(read(&received(65_535, digest)), Some(StoredNote::Received(65_535, digest)));
+        }
         assert_eq!(read(&recorded(1, true)), Some(StoredNote::Recorded(1)));
         assert_eq!(recorded(1, false).value, None);
         let message = claimed(9, Some(Arc::from(*b"m")));

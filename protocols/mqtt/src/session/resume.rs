@@ -54,9 +54,7 @@ impl MqttSession {
                 Some(StoredNote::Subscription(filter, options)) => {
                     subscriptions.push((filter, options));
                 }
-                Some(StoredNote::Received(id)) => {
-                    self.incoming.receive(id, false);
-                }
+                Some(StoredNote::Received(id, digest)) => self.incoming.received_before(id, digest),
                 Some(StoredNote::Recorded(id)) => self.release_again(id),
                 Some(StoredNote::Claimed(id, message)) => self.claimed_before(id, message),
                 Some(StoredNote::Unused) => {

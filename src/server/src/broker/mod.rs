@@ -173,6 +173,7 @@ impl Broker {
             return Next::END;
         }
         let stream_names = self.broker.settings().borrow().is_enabled(Behaviour::StreamArguments);
+        let format = self.broker.format_in_use();
         let vhosts = self.broker.vhost_names();
         let default_vhost = peer.template().and_then(|it| self.template_vhosts.get(it)).cloned();
         let open_session = Arc::clone(&protocol.open_session);
@@ -192,6 +193,7 @@ impl Broker {
                 allows_anonymous,
                 stomp_dialect,
                 stream_names,
+                format,
                 vhosts: &vhosts,
                 default_vhost: default_vhost.as_ref(),
                 handshake_timeout,
