@@ -17,4 +17,6 @@ pub enum ClientProblem {
     Forbidden,
     /// It publishes payloads above the limit.
     TooLarge,
+    /// It is disconnected for packets above the limit.
+    PacketTooLarge,
 }

@@ -232,6 +232,13 @@ def test_forbidden_and_oversized_publishes_can_be_acknowledged(tmp_path: Path, q
             names(broker, "publishes_dropped", part)
 
 
+def test_an_oversized_packet_names_its_client(tmp_path: Path) -> None:
+    with fleet(tmp_path, {"mqtt.packet_bytes_max": "1 KiB"}) as broker:
+        assert connect(broker, "camera", version=4).publish("camera/t", bytes(2000)) is None
+        names(broker, "publishes_dropped", "Client camera (user camera) is disconnected for a packet")
+        assert "the maximum is 1024" in findings(broker, "publishes_dropped")
+
+
 def test_a_publish_is_not_acknowledged_while_its_permission_is_unknown(tmp_path: Path) -> None:
     class Backend(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -9,7 +9,7 @@ use isthmus_contract::{
     Reply, Session,
 };
 use isthmus_model::mqtt::assigned_client_id;
-use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
+use isthmus_model::{ClientProblem, IfOpen, NEVER_EXPIRES, Time, Token, Will};
 
 use super::MqttSession;
 use super::aliases::AssignedAliases;
@@ -438,7 +438,13 @@ impl MqttSession {
     /// Ends the connection for `fault`, and tells the client where its version lets it.
     pub(super) fn fail(&mut self, fault: &Fault) {
         match self.phase {
-            Phase::Running => self.disconnect(fault.reason, Some(&fault.to_string())),
+            Phase::Running => {
+                if let Problem::TooLarge { .. } = fault.problem {
+                    let subject = format!("a {} of {}", fault.packet, fault.problem);
+                    self.report(ClientProblem::PacketTooLarge, &subject);
+                }
+                self.disconnect(fault.reason, Some(&fault.to_string()));
+            }
             Phase::Closed(_) => {}
             _ => self.refuse(fault.reason, &fault.to_string()),
         }

@@ -85,6 +85,18 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
             format!("{were} dropped. The latest topic: {latest}"),
             "Raise mqtt.payload_bytes_max, or fix the client.",
         ),
+        ClientProblem::PacketTooLarge => (
+            Kind::PublishesDropped,
+            "is disconnected for a packet that is too large",
+            format!(
+                "It was disconnected {}. A client that resends the packet cannot publish anything \
+                 else. The latest: {subject}.",
+                counted(*count, "time")
+            ),
+            "Remove the message from the client's queue, and limit its message size, for example \
+             with message_size_limit on a Mosquitto bridge. Or raise mqtt.packet_bytes_max and \
+             limits.message_bytes_max; MQTT packets can have up to 16 MiB.",
+        ),
     };
     let vhost = Arc::clone(&name.vhost);
     let about = match (&*name.user, &*name.client) {
