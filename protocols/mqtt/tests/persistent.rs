@@ -280,10 +280,17 @@ fn revoked_subscriptions_do_not_prevent_a_reconnect() {
         other.refused.push((refused, refusal));
         other.send(&Rig::persistent_connect());
         assert!(!other.session.is_closed(), "{refused}");
-        let has_left = other.asked().contains(&"release mqtt-shared-g/c".to_owned());
-        assert_eq!(has_left, refused == "attach 4");
+        let asked = other.asked();
+        assert_eq!(asked.contains(&"detach 4".to_owned()), refused == "attach 4");
+        assert!(!asked.contains(&"release mqtt-shared-g/c".to_owned()), "the backlog is kept");
         // It may be permitted again.
         assert_eq!(other.world.notes, rig.world.notes);
+        other.refused.clear();
+        let retry_at = other.session.poll_timeout();
+        other.session.handle_timeout(retry_at);
+        other.pump();
+        let retried = if refused == "attach 4" { "attach 5" } else { refused };
+        assert!(other.asked().iter().any(|asked| asked.starts_with(retried)), "{refused}");
     }
 }
 

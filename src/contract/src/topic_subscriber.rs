@@ -11,6 +11,9 @@ pub trait TopicSubscriber {
     /// Settles messages that the user may not read, without sending them.
     fn withhold(&mut self, delivery: &Delivery);
 
+    /// The user's permissions may have changed.
+    fn permissions_changed(&mut self);
+
     /// Ends the connection because a permission cannot be checked now.
     fn check_failed(&mut self, error: &CommandError);
 }

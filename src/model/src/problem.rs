@@ -19,4 +19,6 @@ pub enum ClientProblem {
     TooLarge,
     /// It is disconnected for packets above the limit.
     PacketTooLarge,
+    /// Its session has a subscription that its user may no longer have.
+    Suspended,
 }

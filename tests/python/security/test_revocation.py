@@ -8,10 +8,11 @@ import pytest
 
 import rawamqp10
 import rawopenwire
-from helpers import PATIENCE_S, channel_closes, connection_closes
+from helpers import PATIENCE_S, channel_closes, connection_closes, eventually
 from rawmqtt import DISCONNECT, Mqtt
 from rawstomp import Stomp
-from test_mqtt import api, permit
+from test_mqtt import api, permit, queues
+from test_mqtt_shares import findings
 
 REVOKED = "a permission has been revoked"
 
@@ -147,6 +148,42 @@ def test_a_resumed_mqtt_session_gets_only_permitted_topics(own_isthmus):
     restrict(broker, "device")
     assert publish_and_resume("secret", "open") == "open"
     assert publish_and_resume("secret") == "secret"
+
+
+@pytest.mark.parametrize("resubscribes", [False, True])
+@pytest.mark.parametrize(("prefix", "qos"), [("", 0), ("", 1), ("$share/g/", 1)])
+def test_a_suspended_mqtt_subscription_resumes_with_its_permission(isthmus, user, prefix, qos, resubscribes):
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        assert client.subscribe(prefix + user, qos) == qos
+        restrict(isthmus, user, read="^typo$")
+        client.read(DISCONNECT)
+    with Mqtt(isthmus.ports["mqtt"]) as publisher:
+        publisher.publish(user, b"backlog")
+        with mqtt_as(isthmus, user, lasts_s=60) as client:
+            assert client.receives_nothing()
+            if resubscribes:
+                assert client.subscribe(prefix + user, qos) == 0x87
+            eventually(lambda: f"Client {user} " in findings(isthmus, "subscription_suspended"))
+            restrict(isthmus, user, read="^another typo$")
+            assert client.receives_nothing(0.1)
+            restrict(isthmus, user)
+            eventually(lambda: publisher.publish(user, b"new") == 0 and not client.receives_nothing(0.1))
+            assert client.receive().payload == (b"backlog" if prefix else b"new")
+    mqtt_as(isthmus, user).disconnect()
+
+
+def test_a_suspended_mqtt_group_member_can_unsubscribe(isthmus, user):
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        client.subscribe(f"$share/g/{user}")
+    restrict(isthmus, user, read="^other$")
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        assert client.receives_nothing()
+        assert f"mqtt-shared-g/{user}" in queues(isthmus)
+        assert client.unsubscribe(f"$share/g/{user}") == 0
+        restrict(isthmus, user)
+        assert client.receives_nothing()
+        eventually(lambda: f"mqtt-shared-g/{user}" not in queues(isthmus))
+    mqtt_as(isthmus, user).disconnect()
 
 
 @pytest.mark.parametrize("write", ["^other$", ".*"])

@@ -300,3 +300,17 @@ def test_a_replay_resumes_after_a_failover(tmp_path):
         for client_id, first in (("reader", 2), ("idle", 0)):
             with Mqtt(port, 5, client_id, lasts_s=60) as client:
                 assert take(client, 5 - first) == list(range(first, 5))
+
+
+@only_isthmus
+def test_a_suspended_replay_resumes_with_its_permission(stream_peer, port, stream, name):
+    login = {"client_id": name, "user": name, "password": "secret", "lasts_s": 60}
+    permit(stream_peer, name)
+    with Mqtt(port, **login) as client:
+        assert client.subscribe(f"$replay/first/{stream}") == 1
+    permit(stream_peer, name, read="^$")
+    publish(port, f"{stream}/t", [7])
+    with Mqtt(port, **login) as client:
+        assert client.receives_nothing()
+        permit(stream_peer, name)
+        assert take(client, 1) == [7]

@@ -576,7 +576,9 @@ impl MqttSession {
             | Phase::Authenticating { deadline, .. }
             | Phase::Entering { deadline, .. }
             | Phase::Opening { deadline, .. } => deadline,
-            Phase::Running => self.peer.idle.deadline().min(self.window_stalls_at()),
+            Phase::Running => {
+                self.peer.idle.deadline().min(self.window_stalls_at()).min(self.retries_at())
+            }
             Phase::Closed(_) => Time::NEVER,
         }
     }
@@ -589,6 +591,9 @@ impl MqttSession {
             self.deliver_waiting();
             self.flush();
             self.watch_window();
+        }
+        if self.now >= self.retries_at() {
+            self.retry_suspended();
         }
         if self.now < self.next_timeout() {
             return;

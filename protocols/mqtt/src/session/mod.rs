@@ -5,6 +5,7 @@
 //! | [`connect`] | how a connection begins and ends |
 //! | [`login`], [`authenticate`], [`client_id`] | who the client is |
 //! | [`resume`], [`notes`] | restoring a session when its client comes back |
+//! | [`suspended`] | stored subscriptions that have lost their permission |
 //! | [`import`] | sessions from another broker |
 //! | [`incoming`], [`in_use`] | messages that clients publish |
 //! | [`subscribe`], [`lanes`], [`shared`] | subscriptions, and the queues behind them |
@@ -48,6 +49,7 @@ mod replays;
 mod resume;
 mod shared;
 mod subscribe;
+mod suspended;
 mod window;
 mod withhold;
 
@@ -74,7 +76,7 @@ use incoming::Incoming;
 use login::{ImplicitLogin, Vhosts};
 use outgoing::Waiting;
 use packet_ids::Flights;
-use resume::ByToken;
+use resume::Unrestored;
 use subscribe::Subscriptions;
 use window::Window;
 
@@ -104,8 +106,8 @@ pub struct MqttSession {
     has_replays: bool,
     incoming: Incoming,
     subscriptions: Subscriptions,
-    /// Commands that restore the session, while there are any.
-    resuming: Option<Box<ByToken>>,
+    /// Until the session is restored completely.
+    resuming: Option<Box<Unrestored>>,
     flights: Flights,
     window: Option<Box<Window>>,
     claims: Option<Box<Claims>>,
@@ -190,7 +192,7 @@ impl MqttSession {
 
     /// Commands that the broker has not answered.
     fn outstanding(&self) -> usize {
-        let resuming = self.resuming.as_ref().map_or(0, |resuming| resuming.len());
+        let resuming = self.resuming.as_ref().map_or(0, |resuming| resuming.asked.len());
         self.pendings.len() + self.subscriptions.outstanding() + resuming
     }
 
@@ -352,7 +354,7 @@ impl Session for MqttSession {
             self.commands = VecDeque::new();
         }
         self.subscriptions.release_memory();
-        self.resuming.take_if(|resuming| resuming.is_empty());
+        self.resuming.take_if(|it| it.asked.is_empty() && it.suspended.is_empty());
     }
 
     fn login_target(&self) -> Option<LoginTarget> {

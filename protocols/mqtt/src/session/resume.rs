@@ -5,6 +5,7 @@
 //! lane. PUBRELs that were not answered are sent again from here.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use isthmus_contract::{Attach, Command, CommandError, Reply, Token, TopologyChange};
 use isthmus_model::stream::StreamCommand;
@@ -15,6 +16,7 @@ use super::connect::Phase;
 use super::lanes::Lane;
 use super::notes::{self, Options, StoredNote};
 use super::subscribe::is_without_system;
+use super::suspended::Suspended;
 use crate::ReasonCode;
 use crate::codec::Qos;
 use crate::codec::topic::Filter;
@@ -24,16 +26,23 @@ use crate::codec::topic::Filter;
 pub(super) enum Resuming {
     /// A lane.
     Lane,
-    /// A filter, and the lane that it is bound to.
-    Filter(Box<str>, Lane),
+    /// A filter.
+    Filter(Box<str>, Options),
     /// A shared subscription: its filter, share name included.
     Group(Box<str>),
     /// A replay: the check of its stream, then its consumer.
     Replay(ConsumerId),
+    /// The binding of a suspended subscription.
+    Retry(Box<str>),
 }
 
-/// What was asked for, by the tokens of the commands.
-pub(super) type ByToken = BTreeMap<Token, Resuming>;
+/// The parts of a session that are not restored yet.
+#[derive(Debug, Default)]
+pub(super) struct Unrestored {
+    /// What was asked for, by the tokens of the commands.
+    pub(super) asked: BTreeMap<Token, Resuming>,
+    pub(super) suspended: Suspended,
+}
 
 impl MqttSession {
     /// The session is open: the client is told, and what was noted in it holds again.
@@ -118,7 +127,7 @@ impl MqttSession {
         for (filter, options) in own {
             let lane = options.lane();
             let change = TopologyChange::Bind(self.binding(filter, self.lane_queue(lane)));
-            let what = Resuming::Filter(filter.into(), lane);
+            let what = Resuming::Filter(filter.into(), options);
             self.ask_again(what, |token| Command::Topology { token, change });
         }
         for lane in lanes {
@@ -126,36 +135,34 @@ impl MqttSession {
             self.ask_again(Resuming::Lane, |token| Command::Attach(Attach { token, ..attach }));
         }
         for (text, options) in shared {
-            let Ok(filter) = Filter::parse(text) else { continue };
-            self.join(text, &filter, options, |session, command| {
-                session.ask_again(Resuming::Group(text.into()), command);
-            });
+            self.resume_group(text, options);
         }
     }
 
+    pub(super) fn resume_group(&mut self, text: &str, options: Options) {
+        let Ok(filter) = Filter::parse(text) else { return };
+        self.join(text, &filter, options, |session, command| {
+            session.ask_again(Resuming::Group(text.into()), command);
+        });
+    }
+
     fn resume_replay(&mut self, filter: &str, options: Options) {
-        if let Some(consumer) = self.subscriptions.replays.add(filter, options, true)
-            && let Some(check) = self.check_replay(consumer)
-        {
+        if let Some(consumer) = self.subscriptions.replays.add(filter, options, true) {
+            self.restart_replay(consumer);
+        }
+    }
+
+    pub(super) fn restart_replay(&mut self, consumer: ConsumerId) {
+        if let Some(check) = self.check_replay(consumer) {
             let check = |token| Command::Stream(StreamCommand { token, ..check });
             self.ask_again(Resuming::Replay(consumer), check);
         }
     }
 
-    /// Stops a subscription that its user may no longer have.
-    fn suspend(&mut self, filter: &str, lane: Lane) {
-        self.subscriptions.filters.activate(filter, None);
-        if lane.is_acknowledged() {
-            self.subscriptions.filters.has_revoked = true;
-            let change = TopologyChange::Unbind(self.binding(filter, self.lane_queue(lane)));
-            self.commands.push_back(Command::Topology { token: Token::SILENT, change });
-        }
-    }
-
     /// Queues a command that the session needs to be restored.
-    fn ask_again(&mut self, what: Resuming, command: impl FnOnce(Token) -> Command) {
+    pub(super) fn ask_again(&mut self, what: Resuming, command: impl FnOnce(Token) -> Command) {
         let token = self.tokens.make();
-        self.resuming.get_or_insert_default().insert(token, what);
+        self.resuming.get_or_insert_default().asked.insert(token, what);
         self.commands.push_back(command(token));
     }
 
@@ -165,8 +172,12 @@ impl MqttSession {
         token: Token,
         result: &Result<Reply, CommandError>,
     ) -> bool {
-        let what = self.resuming.as_mut().and_then(|resuming| resuming.remove(&token));
+        let what = self.resuming.as_mut().and_then(|resuming| resuming.asked.remove(&token));
         let Some(what) = what else { return false };
+        if let Resuming::Retry(filter) = &what {
+            self.retry_done(filter, result);
+            return true;
+        }
         if let (Resuming::Replay(consumer), Ok(Reply::Number(_))) = (&what, result)
             && let Some(attach) = self.attach_replay(*consumer)
         {
@@ -178,20 +189,27 @@ impl MqttSession {
             Resuming::Group(text) => {
                 Filter::parse(text).is_ok_and(|f| is_without_system(f.filter, error))
             }
-            Resuming::Lane | Resuming::Replay(_) => false,
+            Resuming::Lane | Resuming::Replay(_) | Resuming::Retry(_) => false,
         };
         match (&what, error) {
             _ if is_system => {}
-            // Its user may not receive this any more. The rest of the session is worth having, and
-            // the filter stays noted: the next connection tries again.
-            (Resuming::Filter(filter, lane), CommandError::Refused(_)) => {
-                self.suspend(filter, *lane)
+            // Its user may not receive this any more. The rest of the session is worth having.
+            (Resuming::Filter(filter, options), CommandError::Refused(_)) => {
+                self.suspend_filter(filter, *options);
             }
             (Resuming::Group(text), CommandError::Refused(_)) => {
-                self.leave_refused(text);
+                if let Some(options) = self.subscriptions.shared.get(text).map(|it| it.options) {
+                    self.suspend_group(text, options);
+                }
             }
             (Resuming::Replay(consumer), CommandError::Refused(_) | CommandError::NotFound(_)) => {
                 self.subscriptions.replays.suspend(*consumer);
+                if let CommandError::Refused(_) = error
+                    && let Some(replay) = self.subscriptions.replays.get(*consumer)
+                {
+                    let (filter, options) = (Arc::clone(&replay.filter), replay.options);
+                    self.suspend(&filter, options);
+                }
             }
             // The client believes that it is subscribed; the next connection tries again.
             _ => {

@@ -18,7 +18,7 @@ use super::gather::reason_of;
 use super::lanes::{Lane, WINDOW};
 use super::notes::{self, Options};
 use super::replays::{Replays, Source};
-use super::shared::Shared;
+use super::shared::{Shared, queue_of};
 use crate::ReasonCode;
 use crate::codec::topic::Filter;
 use crate::codec::{
@@ -380,12 +380,16 @@ impl MqttSession {
         let request = self.request(false, packet.packet_id);
         let mut noted = Vec::new();
         for (index, filter) in packet.filters.iter().enumerate() {
-            let is_known = if let Some(left) = self.subscriptions.shared.leave(filter) {
-                let consumer = left.consumer;
-                let detach = |token| Command::Detach { token, consumer };
-                self.ask(request, index, Step::Leave, detach);
+            let was_suspended = self.take_suspended(filter).is_some();
+            let left = self.subscriptions.shared.leave(filter);
+            let group = Filter::parse(filter).ok().filter(|parsed| parsed.group.is_some());
+            let is_known = if let Some(group) = group.filter(|_| was_suspended || left.is_some()) {
+                if let Some(consumer) = left.map(|left| left.consumer) {
+                    let detach = |token| Command::Detach { token, consumer };
+                    self.ask(request, index, Step::Leave, detach);
+                }
                 if self.client.lasts {
-                    let change = TopologyChange::ReleaseQueue { name: left.queue };
+                    let change = TopologyChange::ReleaseQueue { name: queue_of(&group) };
                     let release = |token| Command::Topology { token, change };
                     self.ask(request, index, Step::Leave, release);
                 }
@@ -505,6 +509,7 @@ impl MqttSession {
             },
             Step::Replay { consumer, options } => self.establish_replay(request, consumer, options),
             Step::Bind { filter, options } => {
+                self.take_suspended(&filter);
                 self.subscriptions.filters.activate(&filter, Some(options));
             }
             Step::Replaced { filter, before } => {
@@ -535,7 +540,11 @@ impl MqttSession {
             }
             Step::Bind { filter, options } => {
                 let active = self.subscriptions.filters.refuse(&filter, options);
-                self.note_again(&filter, active);
+                let suspended = self.suspended(&filter);
+                if suspended.is_some() && self.subscriptions.filters.asked(&filter).is_none() {
+                    self.subscriptions.filters.ask(&filter, suspended);
+                }
+                self.note_again(&filter, active.or(suspended));
             }
             Step::Replaced { .. } => {}
             Step::Unbind { filter } => self.subscriptions.filters.activate(&filter, None),
@@ -543,7 +552,11 @@ impl MqttSession {
                 if Filter::parse(&filter).is_ok_and(|f| is_without_system(f.filter, error)) {
                     return None;
                 }
-                if self.leave_refused(&filter) {
+                // Many clients subscribe after each connect. That must not delete the backlog.
+                if let Some(options) = self.suspended(&filter) {
+                    self.suspend_group(&filter, options);
+                    self.note_again(&filter, Some(options));
+                } else if self.leave_refused(&filter) {
                     self.note_again(&filter, None);
                 }
             }
@@ -562,7 +575,7 @@ impl MqttSession {
     }
 
     /// Undoes joining a group that the client may not join; returns whether it was a member before.
-    pub(super) fn leave_refused(&mut self, filter: &str) -> bool {
+    fn leave_refused(&mut self, filter: &str) -> bool {
         let Some(left) = self.subscriptions.shared.leave(filter) else { return false };
         let (token, consumer) = (Token::SILENT, left.consumer);
         self.commands.push_back(Command::Detach { token, consumer });

@@ -32,6 +32,10 @@ impl TopicSubscriber for MqttSession {
         }
     }
 
+    fn permissions_changed(&mut self) {
+        self.retry_suspended();
+    }
+
     fn check_failed(&mut self, error: &CommandError) {
         self.disconnect(ReasonCode::SERVER_BUSY, Some(&error.to_string()));
     }

@@ -30,6 +30,9 @@ impl Connection {
             let change = TopologyChange::ListUses { subscription_prefixes: SUBSCRIPTION_PREFIXES };
             self.commands.push(Command::Topology { token: RECHECK, change });
             self.submit_commands();
+            if let Some(subscriber) = self.session.topic_subscriber() {
+                subscriber.permissions_changed();
+            }
         }
     }
 

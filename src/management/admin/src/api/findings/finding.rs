@@ -124,6 +124,7 @@ kinds! {
     SessionLimit "session_limit" Warning,
     MissingAck "missing_ack" Warning,
     PublishesDropped "publishes_dropped" Warning,
+    SubscriptionSuspended "subscription_suspended" Warning,
     SqsRefused "sqs_refused" Warning,
     CloudWatchExport "cloudwatch_export" Warning,
     BackupOverdue "backup_overdue" Warning,

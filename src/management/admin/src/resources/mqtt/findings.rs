@@ -73,6 +73,15 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
             "Make the client acknowledge every message, even one that it cannot process. It gets \
              the message again when it reconnects.",
         ),
+        ClientProblem::Suspended => (
+            Kind::SubscriptionSuspended,
+            "has lost the permission for a subscription",
+            format!(
+                "The client is not told, and receives nothing from it. The latest filter: {latest}"
+            ),
+            "Grant the permission, and the subscription resumes. If the change was intended, make \
+             the client unsubscribe, or delete its session.",
+        ),
         ClientProblem::Forbidden => (
             Kind::PublishesDropped,
             "is publishing without permission",
