@@ -485,11 +485,11 @@ groups:
           summary: "Clients keep failing to log in"
           description: *details
       - alert: IsthmusClientLimited
-        expr: isthmus_findings{kind=~"slow_subscriber|retained_store|session_limit|missing_ack|publishes_dropped|subscription_suspended", severity!="note"} > 0
+        expr: isthmus_findings{kind=~"slow_subscriber|retained_store|session_limit|missing_ack|publishes_dropped|subscription_suspended|shared_stranded", severity!="note"} > 0
         for: 2m
         labels: *by_severity
         annotations:
-          summary: "A faulty client is being limited, or the retained store is nearly full"
+          summary: "A client is being limited or is missing messages, or the retained store is nearly full"
           description: *details
       - alert: IsthmusCloudWatchExportFailing
         expr: isthmus_findings{kind="cloudwatch_export", severity!="note"} > 0

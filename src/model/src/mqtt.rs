@@ -1,6 +1,10 @@
-//! The MQTT topics and client IDs that belong to the broker.
+//! The MQTT topics, client IDs and notes that belong to the broker.
 
 use crate::presence;
+
+/// The first byte of the key of a session's note that holds a QoS 2 message of a shared
+/// subscription. The two bytes of its packet identifier follow.
+pub const CLAIM_NOTE: u8 = b'c';
 
 const ASSIGNED_ID_PREFIX: &str = "isthmus-";
 

@@ -4,7 +4,10 @@ import struct
 
 import pytest
 
+from helpers import eventually
 from rawmqtt import PUBACK, PUBLISH, PUBREC, PUBREL, Mqtt, packet, text
+from test_mqtt import api
+from test_mqtt_shares import discarded, findings
 
 
 @pytest.fixture
@@ -102,3 +105,24 @@ def test_a_crashed_publisher_can_reuse_its_packet_ids(own_isthmus, version):
         send(device, 12, 3, "t/a", b"new")
     with connect("backend") as backend:
         assert [it.payload for it in exactly(backend, 11)[7:]] == [b"qos 1", b"new", b"new with DUP", b"old"]
+
+
+@pytest.mark.parametrize("lasts_s", [0, 600])
+def test_qos_2_messages_of_a_lost_group_member_are_reported(own_isthmus, lasts_s):
+    broker, port = own_isthmus, own_isthmus.ports["mqtt"]
+    with Mqtt(port, client_id="other", lasts_s=600) as other:
+        other.subscribe("$share/g/t", 2)
+        other.disconnect()
+    with Mqtt(port, client_id="lost", lasts_s=lasts_s, receive_maximum=3) as lost:
+        lost.subscribe("$share/g/t", 2)
+        burst(port, "t", 5, qos=2)
+        exactly(lost, 3)
+    if lasts_s:
+        eventually(lambda: "3 messages were sent" in findings(broker, "shared_stranded"))
+        assert "Client lost" in findings(broker, "shared_stranded")
+        assert api(broker, "GET", "mqtt/clients/%2F/lost")[1]["messages"] == 3
+        assert discarded(broker, "session_ended") == 0
+        api(broker, "DELETE", "sessions/%2F/lost")
+    eventually(lambda: discarded(broker, "session_ended") == 3)
+    with Mqtt(port, client_id="other", lasts_s=600) as other:
+        assert [it.payload for it in exactly(other, 2)] == [b"3", b"4"]

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_model::{NOTE_VALUE_BYTES_MAX, Outcome, Span};
+use isthmus_model::{DiscardReason, NOTE_VALUE_BYTES_MAX, Outcome, Span};
 
 use super::MqttSession;
 use super::gather::Answer;
@@ -201,6 +201,15 @@ impl MqttSession {
             self.flights.end(id);
             self.flights.begin(id, Step::Claiming, true);
             self.send_claimed(id, true);
+        }
+    }
+
+    /// Counts the group messages that are lost with a session that ends with its connection. The
+    /// broker counts those that are noted.
+    pub(super) fn discard_unnoted_claims(&mut self) {
+        if !self.client.lasts {
+            (0..self.flights.claimed())
+                .for_each(|_| self.report_discard(DiscardReason::SessionEnded));
         }
     }
 

@@ -484,6 +484,7 @@ impl MqttSession {
         }
         if was_running {
             self.flush();
+            self.discard_unnoted_claims();
         }
     }
 

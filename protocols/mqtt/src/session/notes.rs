@@ -15,6 +15,7 @@
 use std::sync::Arc;
 
 use isthmus_model::Note;
+use isthmus_model::mqtt::CLAIM_NOTE;
 use isthmus_model::stream::OFFSET_NOTE;
 
 use super::lanes::Lane;
@@ -24,7 +25,7 @@ const SUBSCRIPTION: u8 = b's';
 const LANE: u8 = b'q';
 const RECEIVED: u8 = b'p';
 const RECORDED: u8 = b'r';
-const CLAIMED: u8 = b'c';
+const CLAIMED: u8 = CLAIM_NOTE;
 const UNUSED: u8 = b'u';
 const QUEUED_QOS0: u8 = b'o';
 

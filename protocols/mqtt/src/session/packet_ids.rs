@@ -148,6 +148,11 @@ impl Flights {
         self.counted_qos2
     }
 
+    /// How many deliveries are at [`Step::Claimed`].
+    pub(super) fn claimed(&self) -> usize {
+        self.by_id.values().filter(|flight| flight.step == Step::Claimed).count()
+    }
+
     /// The entry that `id` is of, and where it begins.
     fn entry(&self, id: u16) -> Option<(u16, &Flight)> {
         let (&first, flight) = self.by_id.range(..=id).next_back()?;

@@ -1,8 +1,9 @@
 //! The keys and values that protocols and bridges store in a persistent session.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use isthmus_model::mqtt::CLAIM_NOTE;
 use isthmus_model::stream::OFFSET_NOTE;
 use isthmus_model::{CommandError, Note};
 
@@ -61,6 +62,14 @@ impl Notes {
             let name = key.strip_prefix(OFFSET_NOTE)?;
             str::from_utf8(stream).ok().zip(str::from_utf8(name).ok())
         })
+    }
+
+    /// The number of messages that an MQTT session holds outside of queues.
+    pub fn claims(&self) -> u64 {
+        static FIRST: LazyLock<Key> = LazyLock::new(|| key_of(&[CLAIM_NOTE].as_slice().into()));
+        let keys = self.map.range::<Key, _>(&*FIRST..).map(|((_, key), _)| key);
+        keys.take_while(|key| key.starts_with(&[CLAIM_NOTE])).filter(|key| key.len() == 3).count()
+            as u64
     }
 
     /// Sets `note`, or removes it if it has no value.

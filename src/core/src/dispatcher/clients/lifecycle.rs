@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
 use isthmus_model::publisher::PublishedBy;
-use isthmus_model::{Batch, CommandError, IfOpen, OpenSession, Reply, SessionId, Will};
+use isthmus_model::{
+    BRIDGE_CLIENT_PREFIX, Batch, CommandError, DiscardReason, IfOpen, OpenSession, Reply,
+    SessionId, Will,
+};
 
 use super::{ClientManager, ClientSessions, OpenClient, will_key};
 use crate::clients::{Client, ClientChange, ClientKey, Notes, Presence};
@@ -146,6 +149,9 @@ impl ClientManager<'_> {
         self.clients.change_client(self.turn, key, ClientChange::Ended);
         for queue in &client.held {
             self.queue_released(*queue);
+        }
+        if !key.client.starts_with(BRIDGE_CLIENT_PREFIX) {
+            self.stats.count_discards(DiscardReason::SessionEnded, client.notes.claims());
         }
         for (stream, name) in client.notes.offsets() {
             if let Ok(stream) = self.catalog.topology().queue(&key.vhost, stream) {

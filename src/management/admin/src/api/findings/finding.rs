@@ -125,6 +125,7 @@ kinds! {
     MissingAck "missing_ack" Warning,
     PublishesDropped "publishes_dropped" Warning,
     SubscriptionSuspended "subscription_suspended" Warning,
+    SharedStranded "shared_stranded" Warning,
     SqsRefused "sqs_refused" Warning,
     CloudWatchExport "cloudwatch_export" Warning,
     BackupOverdue "backup_overdue" Warning,

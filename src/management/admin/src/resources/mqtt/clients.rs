@@ -119,7 +119,9 @@ impl Listed<'_> {
     }
 
     fn messages(&self) -> u64 {
-        self.queues().map(|queue| queue.messages_ready + queue.messages_unacknowledged).sum()
+        let queued =
+            self.queues().map(|queue| queue.messages_ready + queue.messages_unacknowledged);
+        queued.sum::<u64>() + self.device.stored.map_or(0, |stored| stored.notes.claims())
     }
 
     /// Where its subscriptions are known.

@@ -1,27 +1,72 @@
-//! The clients that the broker limits to protect the others.
+//! The clients that the broker limits to protect the others, and sessions that strand messages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use isthmus_broker::clients::{Client, ClientKey, Presence};
 use isthmus_broker::{ClientName, Culprit, RetainedUsage};
 use isthmus_model::ClientProblem;
 
+use super::MqttMapping;
 use crate::api::findings::finding::{About, Finding, Kind};
 use crate::api::findings::words::{bytes, counted, messages, quoted};
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
+use crate::pace;
+
+/// Time for a member of a shared subscription to reconnect.
+const STRANDED_GRACE: Duration = Duration::from_secs(10);
 
 const RETAINED_ADVICE: &str = "Find the messages with `isthmus retained list --publisher USER`, and \
                                delete those that nobody needs. Or raise limits.retained_bytes and \
                                the memory limit.";
 
 pub(crate) async fn check(api: &Api) -> Result<Vec<Finding>, ApiError> {
-    let (culprits, stores) = api
+    let (culprits, stores, sessions) = api
         .inspect(|leader| {
-            (leader.dispatcher().culprits(), leader.dispatcher().nearly_full_retained_stores())
+            let dispatcher = leader.dispatcher();
+            (
+                dispatcher.culprits(),
+                dispatcher.nearly_full_retained_stores(),
+                dispatcher.clients().clone(),
+            )
         })
         .await?;
     let exchange = api.mqtt().map_or_else(|_| "amq.topic".into(), |mqtt| mqtt.exchange);
     let of_stores = stores.iter().map(|usage| of_store(usage, &exchange));
-    Ok(culprits.iter().map(of_culprit).chain(of_stores).collect())
+    let mut found: Vec<_> = culprits.iter().map(of_culprit).chain(of_stores).collect();
+    if let Ok(mqtt) = api.mqtt() {
+        let stranded = spawn_blocking(move || {
+            let all = pace::each(sessions.iter());
+            all.filter_map(|(key, session)| of_session(key, session, &mqtt)).collect::<Vec<_>>()
+        });
+        found.extend(stranded.await?);
+    }
+    Ok(found)
+}
+
+/// Reports an offline member of a shared subscription that holds QoS 2 messages.
+fn of_session(key: &ClientKey, session: &Client, mqtt: &MqttMapping) -> Option<Finding> {
+    if session.presence == Presence::Connected {
+        return None;
+    }
+    let count = Some(session.notes.claims()).filter(|count| *count > 0)?;
+    let mut subscriptions =
+        session.notes.iter().filter_map(|note| (mqtt.stored_subscription)(&note));
+    let shared = subscriptions.find(|it| (mqtt.shared_queue)(&it.filter).is_some())?;
+    let finding = Finding::new(
+        Kind::SharedStranded,
+        About::MqttClient((Arc::clone(&key.vhost), Arc::clone(&key.client))),
+        format!("Client {} is offline and holds messages of a shared subscription", key.client),
+        format!(
+            "{} sent to it with QoS 2, so MQTT forbids giving them to another member of {}.",
+            messages(count, "was", "were"),
+            quoted(&shared.filter)
+        ),
+        "Reconnect a client with this ID before its session ends, or the messages are discarded. \
+         With QoS 1, other members take over such messages.",
+    );
+    Some(finding.after(STRANDED_GRACE))
 }
 
 fn who(ClientName { user, client, .. }: &ClientName) -> String {
