@@ -49,6 +49,11 @@ def test_stomp(isthmus, listener, name, opcode):
         client.request("DISCONNECT")
 
 
+def test_activemqs_subprotocol_for_stomp_is_accepted(isthmus):
+    with relay(isthmus.ports["any"], "stomp", TEXT) as port, Stomp(port) as client:
+        assert client.connected.headers["version"] == "1.2"
+
+
 @both
 def test_each_frame_of_stomp_is_a_message_and_of_text_if_it_is(isthmus, listener, name):
     stream, status, answer = upgrade(isthmus.ports[listener],

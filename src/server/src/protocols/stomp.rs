@@ -27,6 +27,8 @@ pub(super) const ROW: Protocol = Protocol {
         Subprotocol { name: "v12.stomp", payload: Payload::Stomp },
         Subprotocol { name: "v11.stomp", payload: Payload::Stomp },
         Subprotocol { name: "v10.stomp", payload: Payload::Stomp },
+        // ActiveMQ accepts this name too.
+        Subprotocol { name: "stomp", payload: Payload::Stomp },
     ],
     encoding: (EncodingId::STOMP, &StompEncoding),
     can_refer: false,
