@@ -1,18 +1,27 @@
 """Details in which AMQP 1.0 clients of ActiveMQ find what they expect."""
 
 import time
+from typing import Any
+from uuid import UUID
 
+import pytest
 from proton import Described, Message, byte, symbol, ulong
 
 import rawopenwire
 from broker import Broker
-from rawamqp10 import Client, encode, make, selector
+from rawamqp10 import Client, connect, encode, make, section, selector
 from test_amqp10 import client, port, refused
 from test_mqtt import api
 
 __all__ = ["client", "port"]
 
 NO_LOCAL = {"no-local": Described(ulong(0x468C00000003), "NoLocalFilter{}")}
+QPID_JMS = {"product": "QpidJMS"}
+
+
+def native(encoded: bytes) -> rawopenwire.Message:
+    """What ActiveMQ's default transformer makes of an AMQP 1.0 message."""
+    return rawopenwire.Message(encoded, properties={"JMS_AMQP_NATIVE": True})
 
 
 def test_a_subscription_is_looked_up_with_its_filters(client: Client, name: str) -> None:
@@ -81,3 +90,77 @@ def test_a_rollback_does_not_hide_messages(isthmus: Broker, client: Client, name
             client.settle(client.receive(link), txn=txn)
         client.discharge(txn, fail=True)
         assert api(isthmus, "GET", f"queues/%2F/{name}")[1]["messages"] == 5
+
+
+@pytest.mark.parametrize("body", ["hello", b"\1\2", {"a": [1, {"b": UUID(int=1)}]}, 5, None])
+def test_a_message_in_activemqs_native_form_is_restored(
+    isthmus: Broker, client: Client, name: str, body: Any
+) -> None:
+    fields = {"id": 7, "correlation_id": UUID(int=5), "reply_to": "r", "properties": {"k": "v"}}
+    fields["annotations"] = {"x-opt-jms-msg-type": byte(5)}
+    encoded = bytes(Message(body, **fields).encode())
+    send_openwire(isthmus, name, native(encoded), native(encoded))
+    got = client.receive(client.receiver(name, 1))
+    assert got.body == body
+    assert {field: getattr(got.message, field) for field in fields} == fields
+    with rawopenwire.OpenWire(isthmus.ports["any"]).login() as consumer:
+        consumer.consume(f"queue://{name}")
+        assert consumer.receive().content == encoded
+
+
+def test_the_native_form_is_not_trusted(isthmus: Broker, client: Client, name: str) -> None:
+    claims = [Message(user_id=b"admin"), Message(properties={"JMSXUserID": "admin"})]
+    invalid = [b"not AMQP", section(0x77, "cut short")[:-1], section(0x77, 1) + section(0x77, 2)]
+    send_openwire(isthmus, name, *map(native, [bytes(it.encode()) for it in claims] + invalid))
+    got = client.drain(client.receiver(name))
+    for each in got[:2]:
+        assert (each.message.user_id, each.message.properties) == (b"", {"isthmus-user-id": "admin"})
+    assert [each.body for each in got[2:]] == invalid
+
+
+@pytest.mark.parametrize(
+    ("encoding", "body", "text", "id"),
+    [
+        (2, section(0x75, b"x"), "AMQP_ULONG:7", 7),
+        (6, section(0x77, b"x"), f"AMQP_UUID:{UUID(int=5)}", UUID(int=5)),
+        (6, section(0x77, b"x"), "AMQP_BINARY:01FF", b"\x01\xff"),
+        (4, section(0x77, None), "AMQP_STRING:AMQP_ULONG:7", "AMQP_ULONG:7"),
+    ],
+)
+def test_a_message_of_activemqs_jms_transformer_is_restored(
+    isthmus: Broker, client: Client, name: str, encoding: int, body: bytes, text: str, id: Any
+) -> None:
+    added = {"ORIGINAL_ENCODING": encoding, "HEADER": True, "MA_x-opt-a": 1, "ReplyToGroupID": "g"}
+    properties = {f"JMS_AMQP_{key}": value for key, value in added.items()} | {"k": "v"}
+    content = None if encoding == 4 else b"x"
+    sent = rawopenwire.Message(content, properties=properties, correlation_id=text)
+    send_openwire(isthmus, name, sent)
+    got = client.receive(client.receiver(name, 1))
+    assert got.payload.endswith(body)
+    assert (got.message.correlation_id, got.message.reply_to_group_id) == (id, "g")
+    assert (got.message.annotations, got.message.properties) == ({"x-opt-a": 1}, {"k": "v"})
+
+
+@pytest.mark.parametrize("properties", [{}, QPID_JMS])
+def test_a_jms_expiration_does_not_restart(
+    isthmus: Broker, port: int, name: str, properties: dict[str, str]
+) -> None:
+    now = int(time.time()) * 1000
+    send_openwire(isthmus, name, rawopenwire.Message(timestamp=now, expiration=now + 60_000))
+    time.sleep(0.3)
+    with connect(port, properties=properties) as client:
+        got = client.receive(client.receiver(name, 1)).message
+    assert got.expiry_time == now / 1000 + 60
+    assert 0 < got.ttl < 59.9
+
+
+def test_a_reply_to_a_jms_request_creates_its_queue(
+    isthmus: Broker, client: Client, name: str
+) -> None:
+    request = rawopenwire.Message(reply_to=f"queue://{name}.replies")
+    send_openwire(isthmus, name, request, request)
+    reply_to = client.receive(client.receiver(name, 1)).message.reply_to
+    client.put(None, Message("reply", address=reply_to))
+    assert client.bodies(client.receiver(f"{name}.replies")) == ["reply"]
+    got = client.receive(client.receiver(f"/queues/{name}", 1))
+    assert got.message.reply_to == f"/queues/{name}.replies"

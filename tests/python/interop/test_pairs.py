@@ -169,7 +169,10 @@ def test_properties_arrive_and_come_back(broker: Broker, one: str, other: str) -
     message = interop.Message("", SAID[one], bytes(range(256)))
     for sender, receiver in ((one, other), (other, one)):
         message = carry(broker, sender, receiver, message)
-        assert [pair for pair in SAID[receiver] if pair not in message.pairs] == [], message.pairs
+        pairs = SAID[receiver]
+        if (sender, receiver) == ("JMS", "AMQP 1.0"):
+            pairs = [(key, "queue://answers" if key == "reply-to" else it) for key, it in pairs]
+        assert [pair for pair in pairs if pair not in message.pairs] == [], message.pairs
         assert message.body == bytes(range(256))
 
 

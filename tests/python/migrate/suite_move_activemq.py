@@ -4,9 +4,12 @@ import contextlib
 import json
 import subprocess
 import time
+from uuid import UUID
 
 import pytest
+from proton import Message
 
+import rawamqp10
 import stomp
 from cluster import Cluster
 from helpers import eventually
@@ -123,6 +126,21 @@ def test_a_queue_goes_back_through_kills(jms, old, new):
     assert totals["stored"]["count"] == len(received) - duplicates
     assert old.read("TotalMessageCount") == 0
     print(f"{len(sent + live)} confirmed, {duplicates} duplicates, {totals['marked']} marked")
+
+
+def test_amqp10_messages_keep_their_types_through_a_rollback(jms, old, new):
+    bodies = ["text", 5, {"a": [1, {"b": 2}]}, {"u": UUID(int=1)}, [1, [2]]]
+    ids = {"id": 7, "correlation_id": UUID(int=5)}
+    jms.receive(old.url, "orders", quiet_ms=1)  # Creates the queue.
+    start(new, old, "orders")
+    with rawamqp10.connect(new.ports["amqp"]) as client:
+        client.put("orders", *(Message(body, durable=True, **ids) for body in bodies))
+        new.migrate("rollback", "orders")
+        assert old.read("TotalMessageCount") == len(bodies)
+        new.migrate("move", "orders")
+        got = client.drain(client.receiver("orders"))
+    assert [each.body for each in got] == bodies
+    assert all({key: getattr(each.message, key) for key in ids} == ids for each in got)
 
 
 def test_a_move_continues_after_a_failover(jms, old, tmp_path):

@@ -4,12 +4,14 @@ use std::collections::{HashMap, HashSet};
 
 use isthmus_contract::jms::Destination;
 use isthmus_contract::typed::as_text;
+use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{
-    Annotations, Delivery, Encoding, EncodingId, Encodings, Properties as Neutral, RecordFlags,
-    Typed, Value,
+    Annotations, Delivery, Encoding, EncodingId, Encodings, Properties as Neutral, Record,
+    RecordFlags, Typed, Value,
 };
 
+use super::activemq::{self, Recorded};
 use super::moved;
 use super::outgoing::write_section;
 use super::value::{key_text, to_value, uuid_of};
@@ -252,10 +254,18 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
     let Some(encoding) = audience.encodings.get(batch.encoding) else {
         return Foreign::new(&Neutral::default(), body).head();
     };
+    let is_openwire = batch.encoding == EncodingId::OPENWIRE;
     let mut properties = encoding.properties(head);
     if annotations.is_some_and(Annotations::expiry_spent) {
         properties.expiry_ms = None;
+    } else if delivery.appended_at.is_none() && (is_openwire || audience.is_jms) {
+        keep_deadline(&mut properties, delivery, record);
     }
+    let recorded = if is_openwire {
+        activemq::restore_properties(&mut properties)
+    } else {
+        Recorded::default()
+    };
     // JMS applications expect every message to have an id, and the same one when it comes again.
     if audience.is_jms && properties.message_id.is_none() {
         let (queue, sequence) = (delivery.queue, delivery.first + u64::from(n));
@@ -267,9 +277,39 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
     message.verified_user = verified_user(batch.encoding, encoding, head, &properties);
     message.jms_destination = (audience.is_jms)
         .then(|| Destination::new(batch.exchange(record), batch.routing_key(record)));
-    let converted = message.head();
+    if is_openwire {
+        activemq::restore_types(&mut message.typed_headers);
+        if !audience.is_jms && !audience.is_rabbitmq {
+            message.reply_address = jms_reply_address(&properties);
+        }
+    }
+    let converted = recorded.restore_body(message.head(), body);
     let may_carry = record.flags.has(RecordFlags::MORE_KEYS);
     may_carry.then(|| moved::restore(encoding, head, &converted)).flatten().unwrap_or(converted)
+}
+
+/// JMS fixes the expiration at the send, whereas a receiver counts `ttl` from the delivery.
+fn keep_deadline(properties: &mut Neutral, delivery: &Delivery, record: &Record) {
+    // A delayed message that was released late lives beyond the time that its sender set.
+    let was_delayed = delivery.annotations.as_deref().is_some_and(|added| added.delay_spent);
+    if delivery.batch.encoding == EncodingId::OPENWIRE
+        && !was_delayed
+        && let Some((sent, lifetime)) = properties.timestamp_ms.zip(properties.expiry_ms)
+    {
+        let deadline = Value::Int(sent.saturating_add_unsigned(lifetime));
+        properties.headers.0.push((ABSOLUTE_EXPIRY.to_owned(), deadline));
+    }
+    if let Some(ms) = record.ttl_ms.get() {
+        // 0 would mean "never".
+        properties.expiry_ms = Some(ms.saturating_sub(delivery.waited_ms).max(1));
+    }
+}
+
+/// A JMS requester's reply address as ActiveMQ writes it. Unlike `/queues/NAME`, it creates the queue.
+fn jms_reply_address(properties: &Neutral) -> Option<String> {
+    let to = Destination::from_reply_to(properties.reply_to.as_deref()?);
+    // In this form, `::` could be taken for Artemis's separator.
+    (matches!(&*to.exchange, "" | TOPIC_EXCHANGE) && !to.key.contains("::")).then(|| to.to_string())
 }
 
 /// The sections that filters read of a message of another protocol, as its receivers get them.

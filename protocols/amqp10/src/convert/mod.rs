@@ -5,6 +5,8 @@
 //! text (a map, several sections, a footer), the head has the whole message, and the record's body
 //! is a copy for other protocols: the joined bytes, or JSON.
 
+pub mod activemq;
+mod claimed;
 pub mod entry;
 mod foreign;
 mod job;
@@ -14,6 +16,7 @@ mod outgoing;
 mod stored;
 pub(crate) mod value;
 
+pub(crate) use claimed::without_claimed_user;
 pub use foreign::Foreign;
 pub(crate) use foreign::filtered_head;
 pub use neutral::Amqp10Encoding;

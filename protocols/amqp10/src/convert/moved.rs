@@ -31,14 +31,23 @@ pub(super) fn restore(encoding: &dyn Encoding, stored: &[u8], converted: &[u8]) 
     }
     let mut out = Vec::new();
     converted.header.encode(&mut out);
-    let marker = converted.annotations.entries().filter(|(key, _)| key.is(POSSIBLE_DUPLICATE));
-    let others = carried.annotations.entries().filter(|(key, _)| !key.is(POSSIBLE_DUPLICATE));
-    Described(descriptor::MESSAGE_ANNOTATIONS, ()).encode(&mut out);
-    let mut map = Compound::map(&mut out);
-    others.chain(marker).for_each(|(key, value)| map.insert(&key, &value));
-    map.end();
+    write_annotations(&mut out, &carried, &converted);
     write_section(&mut out, descriptor::PROPERTIES, carried.properties);
     write_section(&mut out, descriptor::APPLICATION_PROPERTIES, carried.application);
     out.extend_from_slice(converted.body.0);
     Some(out)
+}
+
+/// Writes the `carried` annotations, and the duplicate marker if the `converted` message has it.
+pub(super) fn write_annotations(
+    out: &mut Vec<u8>,
+    carried: &Sections<'_>,
+    converted: &Sections<'_>,
+) {
+    let marker = converted.annotations.entries().filter(|(key, _)| key.is(POSSIBLE_DUPLICATE));
+    let others = carried.annotations.entries().filter(|(key, _)| !key.is(POSSIBLE_DUPLICATE));
+    Described(descriptor::MESSAGE_ANNOTATIONS, ()).encode(out);
+    let mut map = Compound::map(out);
+    others.chain(marker).for_each(|(key, value)| map.insert(&key, &value));
+    map.end();
 }

@@ -4,7 +4,7 @@ use isthmus_model::{Table, Typed, Value};
 
 use crate::codec::{Binary, Compound, DEPTH_MAX, Encode, Item, Timestamp, code};
 
-const UUID_PREFIX: &str = "urn:uuid:";
+pub(super) const UUID_PREFIX: &str = "urn:uuid:";
 
 /// A decimal64 (IEEE 754, binary integer encoding) has a sign, ten bits of exponent with this bias,
 /// and [`COEFFICIENT_BITS`].

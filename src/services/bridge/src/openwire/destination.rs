@@ -3,10 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use isthmus_amqp10::convert::activemq;
 use isthmus_contract::jms::{self, Kind};
-use isthmus_openwire::client::Event;
+use isthmus_model::EncodingId;
+use isthmus_openwire::client::{Event, Outgoing};
 
-use super::{Connection, head_of, is_about_size};
+use super::{Connection, is_about_size, outgoing};
 use crate::context::Context;
 use crate::definition::Uri;
 use crate::definition::openwire::MessageIds;
@@ -34,6 +37,21 @@ pub(crate) async fn open(
 }
 
 impl OpenWireDestination {
+    /// Its head and body. A move gives an AMQP 1.0 message the form from which ActiveMQ restores it.
+    fn encode(&self, message: &Message) -> (Vec<u8>, Bytes) {
+        let plain = outgoing(message, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
+        let (Some((EncodingId::AMQP_1_0, head)), Some(_)) =
+            (&message.head, &self.cx.definition.migration)
+        else {
+            return (plain.head(), message.body.clone());
+        };
+        let mut properties = message.properties.clone();
+        let native = activemq::to_openwire(head, &mut properties, &message.body);
+        let original = plain.original.filter(|_| native.is_none());
+        let body = native.map_or_else(|| message.body.clone(), Bytes::from);
+        (Outgoing { properties: &properties, body: &body, original, ..plain }.head(), body)
+    }
+
     /// Returns the id of the response, or why the message cannot be sent.
     fn write(&mut self, message: &Message) -> Result<i32, String> {
         let name = &*message.routing_key;
@@ -42,12 +60,10 @@ impl OpenWireDestination {
             return Err(format!("'{}' is not the name of one queue or topic", name.escape_debug()));
         }
         let kind = if message.exchange.is_empty() { Kind::Queue } else { Kind::Topic };
-        let head = head_of(message, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
+        let (head, body) = self.encode(message);
         let origin = message.origin.as_ref().map(|it| (it.kind(), it.name()));
         let origin = origin.as_ref().map(|(kind, name)| (*kind, name.as_str()));
-        let sent = self
-            .connection
-            .send(|it, out| it.send(out, (kind, name), origin, &head, &message.body));
+        let sent = self.connection.send(|it, out| it.send(out, (kind, name), origin, &head, &body));
         sent.map_err(|error| error.to_string())
     }
 }

@@ -59,12 +59,16 @@ impl From<Refusal> for Failure {
 
 /// The OpenWire head of `message` as it is now.
 pub(crate) fn head_of(message: &Message, encodings: Encodings, now_ms: u64) -> Vec<u8> {
+    outgoing(message, encodings, now_ms).head()
+}
+
+fn outgoing(message: &Message, encodings: Encodings, now_ms: u64) -> Outgoing<'_> {
     let original = message.head.as_ref();
     let original = original.and_then(|(id, head)| Some((*id, encodings.get(*id)?, &head[..])));
     let expires_at = message.properties.expiry_ms.map_or(0, |ms| now_ms.saturating_add(ms));
     // The time to live of a job begins when it fires.
     let expiration = message.scheduling.is_none().then_some(expires_at.cast_signed());
-    Outgoing { properties: &message.properties, body: &message.body, original, expiration }.head()
+    Outgoing { properties: &message.properties, body: &message.body, original, expiration }
 }
 
 /// Whether `message` is stored as OpenWire even if the bridge has changed it.
