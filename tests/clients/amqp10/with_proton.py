@@ -75,10 +75,6 @@ class Transactions(MessagingHandler, TransactionHandler):
         self.receiver = self.container.create_receiver(self.connection, QUEUE)
         self.container.declare_transaction(self.connection, handler=self)
 
-    def on_transport_tail_closed(self, event: Event) -> None:
-        # After a forced close, Proton 0.40 would reconnect only once a heartbeat fails.
-        event.transport.close_head()
-
     def on_transaction_declared(self, event: Event) -> None:
         self.transaction = event.transaction
         if self.step < 2:

@@ -164,3 +164,20 @@ def test_a_reply_to_a_jms_request_creates_its_queue(
     assert client.bodies(client.receiver(f"{name}.replies")) == ["reply"]
     got = client.receive(client.receiver(f"/queues/{name}", 1))
     assert got.message.reply_to == f"/queues/{name}.replies"
+
+
+def test_only_clients_that_react_to_it_get_a_forced_close(own_isthmus: Broker) -> None:
+    port = own_isthmus.ports["amqp"]
+    with (
+        connect(port) as proton,
+        connect(port) as rabbitmq,
+        connect(port, properties=QPID_JMS) as jms,
+    ):
+        proton.receiver("q")
+        rabbitmq.receiver("/queues/q")
+        own_isthmus.stop()
+        with pytest.raises(ConnectionResetError):
+            proton.read("close")
+        for other in (rabbitmq, jms):
+            with refused("close amqp:connection:forced"):
+                other.read("close")

@@ -113,7 +113,7 @@ def test_a_token_needs_no_user_name(ports: dict[str, int]) -> None:
         listed = api(ports, "GET", "connections")
         return [each["name"] for each in listed if each.get("user") == "unknown"]
 
-    with connect(ports["amqp"], "", token) as client:
+    with connect(ports["amqp"], "", token, hostname="vhost:/") as client:
         eventually(names)
         api(ports, "DELETE", f"connections/{names()[0]}")
         assert client.next_frame().kind == "close"

@@ -13,12 +13,14 @@ use super::Amqp10Session;
 use super::attach::DELAYED_DELIVERY;
 use super::detach::Ending;
 use super::operation::{Goal, Task};
+use super::publish::Node;
+use crate::address::Rules;
 use crate::codec::frame::{self, AMQP_HEADER, HEARTBEAT, MIN_MAX_BYTES, SASL_HEADER};
 use crate::codec::{
     Close, Encode, Encoded, Item, Map, Open, SaslChallenge, SaslInit, SaslMechanisms, SaslOutcome,
     SaslResponse, Symbol, Symbols, descriptor,
 };
-use crate::fault::{Fault, ILLEGAL_STATE, INVALID_FIELD, LIMIT_EXCEEDED, UNAUTHORIZED};
+use crate::fault::{FORCED, Fault, ILLEGAL_STATE, INVALID_FIELD, LIMIT_EXCEEDED, UNAUTHORIZED};
 
 /// RabbitMQ's clients refuse other products, and turn features on by the version: token renewal
 /// and property filters from 4.1, SQL filters and direct reply-to from 4.2.
@@ -291,8 +293,29 @@ impl Amqp10Session {
         self.start([Task::barrier()], Goal::Close);
     }
 
+    /// Whether the client names no product, and uses none of RabbitMQ's addresses. RabbitMQ's Python
+    /// client names none either, but recovers only after a `close`.
+    fn may_be_proton(&self) -> bool {
+        let sends_to_rabbitmq = self.publishers.values().any(|link| match &link.node {
+            Node::Messages(router) => router.address.rules != Rules::Jms,
+            Node::Management(_) => true,
+            Node::Coordinator { .. } => false,
+        });
+        self.peer.properties.item().get("product").is_null()
+            && !self.peer.expects_rabbitmq
+            && !sends_to_rabbitmq
+            && !self.consumers.values().any(|link| link.audience.is_rabbitmq)
+    }
+
     /// Ends the connection, with the frames that its phase allows.
     pub(super) fn send_close(&mut self, fault: Option<&Fault>) {
+        // After this error, Proton reconnects only when a heartbeat fails. ActiveMQ hangs up too.
+        if matches!(self.phase, Phase::Open | Phase::Running)
+            && fault.is_some_and(|fault| fault.condition == FORCED)
+            && self.may_be_proton()
+        {
+            self.phase = Phase::Closed;
+        }
         if self.phase == Phase::Open {
             self.send_open(true);
         }
