@@ -166,6 +166,22 @@ def test_a_reply_to_a_jms_request_creates_its_queue(
     assert got.message.reply_to == f"/queues/{name}.replies"
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_late_reply_does_not_affect_the_next(
+    client: Client, name: str, in_transaction: bool
+) -> None:
+    requester = client.receiver(None, dynamic=True)
+    deleted = client.attached.source.address
+    client.detach(requester)
+    txn = client.declare() if in_transaction else None
+    link = client.sender()
+    for to in (deleted, name):
+        client.transfer(link, Message("reply", address=to), txn=txn, settled=not txn)
+    if txn:
+        client.discharge(txn)
+    assert client.bodies(client.receiver(name)) == ["reply"]
+
+
 def test_only_clients_that_react_to_it_get_a_forced_close(own_isthmus: Broker) -> None:
     port = own_isthmus.ports["amqp"]
     with (

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_contract::jms::{Destination, SERVICE_IN_COMPOSITE, Service};
+use isthmus_contract::jms::{Destination, Kind, SERVICE_IN_COMPOSITE, Service};
 use isthmus_contract::{CommandError, Input, Publish};
 use isthmus_model::TransactionId;
 use isthmus_model::jms::USER;
@@ -367,12 +367,29 @@ impl Amqp10Session {
         Ok(())
     }
 
+    /// The temporary queues of a message that cannot be rejected without closing its link or failing
+    /// its transaction. It is published although the requester has left, and dropped as unroutable.
+    fn queues_of_late_reply(&self, received: &Received) -> Option<Vec<Arc<str>>> {
+        let publisher = self.publishers.get(&received.place.id);
+        let Node::Messages(router) = &publisher.filter(|_| !received.awaits_outcome())?.node else {
+            return None;
+        };
+        let temporary = |node: &Destination| {
+            (node.kind() == Kind::TemporaryQueue).then(|| Arc::clone(&node.key))
+        };
+        router.address.nodes.iter().map(temporary).collect()
+    }
+
     /// The queues that a message names exist now, or cannot be created.
     pub(super) fn queues_prepared(
         &mut self,
         message: Incoming,
         queues: Result<Vec<Arc<str>>, CommandError>,
     ) {
+        let queues = queues.or_else(|error| match error {
+            CommandError::NotFound(_) => self.queues_of_late_reply(&message.received).ok_or(error),
+            _ => Err(error),
+        });
         match queues {
             Ok(queues) => {
                 self.known_queues.add(queues);
