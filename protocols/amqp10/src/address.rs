@@ -37,6 +37,22 @@ pub(crate) struct Address {
     pub(crate) bound_to: Option<Destination>,
 }
 
+/// The settings that affect how addresses are read.
+#[derive(Clone, Debug)]
+pub(crate) struct Syntax {
+    pub(crate) prefixes: Prefixes,
+    pub(crate) has_stream_options: bool,
+    pub(crate) splits_at_double_colon: bool,
+}
+
+impl Syntax {
+    /// As [`Address::parse`], after removing a configured prefix.
+    pub(crate) fn parse(&self, text: &str, kind: Kind) -> Result<Address, Fault> {
+        let (text, kind) = self.prefixes.strip(text).unwrap_or((text, kind));
+        Address::parse(text, kind, self.has_stream_options, self.splits_at_double_colon)
+    }
+}
+
 impl Address {
     pub(crate) fn single(node: Destination, rules: Rules) -> Result<Address, Fault> {
         if node.exchange.len().max(node.key.len()) > NAME_BYTES_MAX {
@@ -46,23 +62,13 @@ impl Address {
         Ok(Address { nodes: vec![node], rules, bound_to: None })
     }
 
-    /// As [`Address::parse`], after removing a configured prefix.
-    pub(crate) fn parse_with(
-        prefixes: &Prefixes,
-        text: &str,
-        kind: Kind,
-        has_stream_options: bool,
-    ) -> Result<Address, Fault> {
-        let (text, kind) = prefixes.strip(text).unwrap_or((text, kind));
-        Address::parse(text, kind, has_stream_options)
-    }
-
     /// Reads an address. `kind` applies to a name without a prefix. With `has_stream_options`, they
     /// are not part of a queue's name.
     pub(crate) fn parse(
         text: &str,
         kind: Kind,
         has_stream_options: bool,
+        splits_at_double_colon: bool,
     ) -> Result<Address, Fault> {
         let url = text.strip_prefix("amqp://").or_else(|| text.strip_prefix("amqps://"));
         let path = url.and_then(|url| Some(&url[url.find('/')?..]));
@@ -78,7 +84,7 @@ impl Address {
         let is_queue = |name| Destination::parse(name, kind).is_ok_and(|node| node.is_queue());
         let stream = stream_options::split(name).map(|(stream, _)| stream);
         let name = stream.filter(|stream| has_stream_options && is_queue(stream)).unwrap_or(name);
-        if let Some((topic, queue)) = name.split_once("::") {
+        if splits_at_double_colon && let Some((topic, queue)) = name.split_once("::") {
             let bound_to = Some(Destination::parse(topic, kind)?).filter(|to| !to.is_queue());
             let nodes = vec![Destination::parse(queue, Kind::Queue)?];
             return Ok(Address { nodes, rules: Rules::Jms, bound_to });

@@ -19,6 +19,12 @@ NO_LOCAL = {"no-local": Described(ulong(0x468C00000003), "NoLocalFilter{}")}
 QPID_JMS = {"product": "QpidJMS"}
 
 
+def send_openwire(broker: Broker, queue: str, *messages: rawopenwire.Message) -> None:
+    with rawopenwire.OpenWire(broker.ports["any"]).login() as producer:
+        for message in messages:
+            producer.send(f"queue://{queue}", message)
+
+
 def native(encoded: bytes) -> rawopenwire.Message:
     """What ActiveMQ's default transformer makes of an AMQP 1.0 message."""
     return rawopenwire.Message(encoded, properties={"JMS_AMQP_NATIVE": True})

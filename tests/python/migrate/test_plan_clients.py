@@ -14,7 +14,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import pkcs12
+from proton import Message
 
+import rawamqp10
 from node_cli import must
 from ports import Ports
 from test_plan import isthmus, planned
@@ -49,6 +51,18 @@ def test_only_the_websocket_port_is_open_to_web_pages(tmp_path):
                 with closing(http.client.HTTPConnection("127.0.0.1", port)) as browser:
                     browser.request("GET", "/ws", headers=HANDSHAKE)
                     assert browser.getresponse().status == status
+
+
+def test_activemqs_amqp_clients_keep_their_user_ids_and_queue_names(tmp_path):
+    with Ports() as ports:
+        (port,) = ports.take(1)
+        plan(tmp_path, {"activemq.xml": activemq([f"amqp://127.0.0.1:{port}"])}, 0)
+        with on_planned_ports(tmp_path, "amqp"), rawamqp10.connect(port, "admin", "admin") as client:
+            claims = Message("a", user_id=b"admin", properties={"isthmus-user-id": "x", "k": "v"})
+            client.put("shop::orders", claims, Message("b", user_id=b"anonymous"))
+            got = [each.message for each in client.drain(client.receiver("/queues/shop::orders"))]
+    assert [(each.body, each.user_id, each.properties) for each in got] == [
+        ("a", b"", {"isthmus-user-id": "admin", "k": "v"}), ("b", b"anonymous", None)]
 
 
 def test_elasticmq_clients_keep_their_keys_for_sqs_only(tmp_path):

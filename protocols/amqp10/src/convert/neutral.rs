@@ -49,13 +49,17 @@ fn fields(sections: &Sections<'_>, properties: &Properties<'_>) -> Neutral {
     let symbol = |symbol: Option<Symbol<'_>>, name| {
         symbol.map(|symbol| symbol.0.to_owned()).or_else(|| carried(name))
     };
-    let reply_to =
-        |text: &str| match Address::parse(text, kind_of_reply_to(sections.annotations), false)
-            .map(|to| to.nodes)
-        {
-            Ok(nodes) if nodes.len() == 1 => nodes[0].reply_to(),
-            _ => text.to_owned(),
-        };
+    let reply_to = |text: &str| match Address::parse(
+        text,
+        kind_of_reply_to(sections.annotations),
+        false,
+        true,
+    )
+    .map(|to| to.nodes)
+    {
+        Ok(nodes) if nodes.len() == 1 => nodes[0].reply_to(),
+        _ => text.to_owned(),
+    };
     let content = content(sections.body);
     let ttl = sections.header.ttl.filter(|ms| *ms > 0).map(u64::from);
     Neutral {

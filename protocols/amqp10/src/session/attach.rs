@@ -214,12 +214,7 @@ impl Amqp10Session {
             Some(MANAGEMENT) => Node::Management(request.name.into()),
             Some(text) => {
                 let kind = kind_of_terminus(target.capabilities);
-                let address = Address::parse_with(
-                    &self.config.prefixes,
-                    text,
-                    kind,
-                    self.config.stream_options,
-                )?;
+                let address = self.config.syntax().parse(text, kind)?;
                 address.nodes.iter().try_for_each(|node| self.check_temporary_topic(node))?;
                 prepare_target(&address, tasks);
                 Node::Messages(Router::fixed(address))

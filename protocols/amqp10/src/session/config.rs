@@ -6,6 +6,8 @@ use std::time::Duration;
 use isthmus_contract::jms::Prefixes;
 use isthmus_model::{Credentials, Encodings, SessionId};
 
+use crate::address::Syntax;
+
 /// The settings of one connection.
 #[derive(Clone, Debug)]
 pub struct SessionConfig {
@@ -37,6 +39,10 @@ pub struct SessionConfig {
     pub stream_options: bool,
     /// Prefixes of addresses.
     pub prefixes: Prefixes,
+    /// Whether `A::Q` is the queue `Q`, as in Artemis.
+    pub splits_at_double_colon: bool,
+    /// Whether a `user-id` that is not the sender's login becomes a property, instead of an error.
+    pub accepts_unverified_user: bool,
     /// Whether a `JMSXUserID` property must be the sender's login.
     pub verifies_jms_user: bool,
     /// Milliseconds from 1970 to the zero of the session's time.
@@ -62,10 +68,20 @@ impl SessionConfig {
             anonymous: None,
             name_secret: 0,
             stream_options: true,
+            splits_at_double_colon: true,
+            accepts_unverified_user: false,
             verifies_jms_user: false,
             prefixes: Prefixes::default(),
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
+        }
+    }
+
+    pub(super) fn syntax(&self) -> Syntax {
+        Syntax {
+            prefixes: self.prefixes.clone(),
+            has_stream_options: self.stream_options,
+            splits_at_double_colon: self.splits_at_double_colon,
         }
     }
 }

@@ -98,7 +98,7 @@ impl Amqp10Session {
     pub fn new(config: SessionConfig, now: Time) -> Amqp10Session {
         Amqp10Session {
             peer: Peer::new(now, config.handshake_timeout),
-            known_queues: KnownQueues::new(config.prefixes.clone(), config.stream_options),
+            known_queues: KnownQueues::new(config.syntax()),
             config,
             now,
             phase: Phase::Header,

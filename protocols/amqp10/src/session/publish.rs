@@ -20,7 +20,7 @@ use super::transaction::{TxnId, transaction_of};
 use super::{Amqp10Session, Place};
 use crate::codec::frame::Frame;
 use crate::codec::{Item, Transfer, descriptor};
-use crate::convert::{Draft, Drafts, Shape};
+use crate::convert::{Draft, Drafts, Shape, without_claimed_user};
 use crate::fault::{
     Fault, INVALID_FIELD, LIMIT_EXCEEDED, NOT_IMPLEMENTED, TRANSFER_LIMIT, UNAUTHORIZED,
 };
@@ -328,6 +328,12 @@ impl Amqp10Session {
     fn publish_one(&mut self, mut message: Incoming) -> Result<(), Fault> {
         let received = message.received;
         let transaction = received.txn.map(|txn| self.transactions.id_of(txn)).transpose()?;
+        if self.config.accepts_unverified_user
+            && !self.peer.impersonates
+            && let Some(bytes) = without_claimed_user(&message.bytes, &self.peer.user)
+        {
+            message.bytes = bytes;
+        }
         let draft = check(&message.bytes, &self.peer, self.unix_ms())?;
         let Some(Publisher { node: Node::Messages(router), .. }) =
             self.publishers.get_mut(&received.place.id)

@@ -3,10 +3,10 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, Prefixes};
+use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX};
 
 use super::confirm::Received;
-use crate::address::{Address, Rules, kind_of_to};
+use crate::address::{Address, Rules, Syntax, kind_of_to};
 use crate::convert::Draft;
 use crate::fault::{Fault, INVALID_FIELD};
 
@@ -14,11 +14,8 @@ use crate::fault::{Fault, INVALID_FIELD};
 const KNOWN_MAX: usize = 1000;
 
 /// The queues that anonymous links have found or created.
-#[derive(Default)]
 pub(super) struct KnownQueues {
-    /// See [`SessionConfig::stream_options`](super::SessionConfig::stream_options).
-    has_stream_options: bool,
-    prefixes: Prefixes,
+    syntax: Syntax,
     names: HashSet<Arc<str>>,
     /// Short addresses whose queues are among them, by their text.
     addresses: HashMap<Box<str>, (Kind, Arc<Address>)>,
@@ -27,8 +24,8 @@ pub(super) struct KnownQueues {
 }
 
 impl KnownQueues {
-    pub(super) fn new(prefixes: Prefixes, has_stream_options: bool) -> KnownQueues {
-        KnownQueues { has_stream_options, prefixes, ..KnownQueues::default() }
+    pub(super) fn new(syntax: Syntax) -> KnownQueues {
+        KnownQueues { syntax, names: HashSet::new(), addresses: HashMap::new(), version: 0 }
     }
 
     pub(super) fn add(&mut self, queues: Vec<Arc<str>>) {
@@ -49,8 +46,7 @@ impl KnownQueues {
         if let Some((_, address)) = self.addresses.get(to).filter(|known| known.0 == kind) {
             return Ok((Arc::clone(address), true));
         }
-        let address =
-            Arc::new(Address::parse_with(&self.prefixes, to, kind, self.has_stream_options)?);
+        let address = Arc::new(self.syntax.parse(to, kind)?);
         let is_known = |node: &Destination| !node.is_queue() || self.names.contains(&node.key);
         let is_ready = address.rules != Rules::Jms || address.nodes.iter().all(is_known);
         if is_ready && address.nodes.len() == 1 && to.len() <= NAME_BYTES_MAX {

@@ -167,8 +167,7 @@ pub(super) fn source_queue(request: &Attach<'_>, config: &SessionConfig) -> Opti
     let source = Source::decode(request.source).ok().filter(|_| request.role == RECEIVER)?;
     let text = source.address.filter(|text| !source.dynamic && *text != MANAGEMENT)?;
     let kind = kind_of_terminus(source.capabilities);
-    match &Address::parse_with(&config.prefixes, text, kind, config.stream_options).ok()?.nodes[..]
-    {
+    match &config.syntax().parse(text, kind).ok()?.nodes[..] {
         [queue] if queue.is_queue() => Some(Arc::clone(&queue.key)),
         _ => None,
     }
@@ -276,7 +275,7 @@ impl Amqp10Session {
         }
         let has_options = self.config.stream_options;
         let kind = kind_of_terminus(source.capabilities);
-        let address = Address::parse_with(&self.config.prefixes, &text, kind, has_options)?;
+        let address = self.config.syntax().parse(&text, kind)?;
         // Filters come before the options: of two arguments with one name, the first applies.
         let filters = plan.filters(source.filter, &address, self.config.encodings)?;
         let (name, options) = split_options(&text);

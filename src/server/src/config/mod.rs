@@ -398,6 +398,12 @@ settings! {
         anonymous_user: String = "";
         /// That user's password.
         anonymous_password: backends::Password = "";
+        /// Whether AMQP 1.0 clients may send a user-id that is not their login, as in ActiveMQ.
+        /// Receivers get that name in the unverified property isthmus-user-id instead.
+        accept_unverified_user_id: bool = false;
+        /// Whether the AMQP 1.0 address A::Q is the queue Q, as in Artemis. Otherwise "::" is part
+        /// of the name, as in ActiveMQ.
+        split_at_double_colon: bool = true;
         /// Prefixes that mark an AMQP 1.0 address as a queue and are not part of its name, like
         /// Artemis's anycastPrefix: ["jms.queue."].
         anycast_prefixes: Vec<String> = [];

@@ -67,6 +67,8 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         message_bytes_max: usize::try_from(limits.message_bytes_max.0).unwrap_or(usize::MAX),
         heartbeat: amqp.heartbeat.0,
         anonymous,
+        splits_at_double_colon: amqp.split_at_double_colon,
+        accepts_unverified_user: amqp.accept_unverified_user_id,
         verifies_jms_user: config.openwire.populate_user_id,
         prefixes: Prefixes::new(&amqp.anycast_prefixes, &amqp.multicast_prefixes),
         encodings,

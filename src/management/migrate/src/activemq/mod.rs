@@ -85,9 +85,14 @@ fn features(broker: &Node, has_amqp: bool, plan: &mut Plan) {
     for (subject, detail) in SILENT_DIFFERENCES {
         broker.note(plan, Outcome::Changed, subject, detail);
     }
+    // The auto and WebSocket connectors serve AMQP 1.0 too.
+    plan.set("amqp.accept_unverified_user_id", true);
+    plan.set("amqp.split_at_double_colon", false);
     if has_amqp {
         let detail = "Their messages expire behind the head of a queue only with an expiry scan \
-                      policy, and no-local has no effect on queues.";
+                      policy, and no-local has no effect on queues. A user-id that is not the \
+                      sender's login arrives as the property isthmus-user-id. A consumer of a \
+                      queue wildcard or of a list of queues is rejected.";
         broker.note(plan, Outcome::Changed, "AMQP 1.0 clients", detail);
     }
     let detail = match broker.flag("schedulerSupport") {
@@ -100,8 +105,9 @@ fn features(broker: &Node, has_amqp: bool, plan: &mut Plan) {
         let (outcome, detail) = match is_on {
             true => (
                 Outcome::Changed,
-                "openwire.populate_user_id sets JMSXUserID only in the messages of OpenWire and \
-                 STOMP clients, and always to the authenticated or anonymous user.",
+                "openwire.populate_user_id sets JMSXUserID only between OpenWire and STOMP \
+                 clients, and always to the authenticated or anonymous user. It is null if the \
+                 sender or the consumer uses AMQP 1.0.",
             ),
             false => (Outcome::Same, "The broker does not set JMSXUserID."),
         };
