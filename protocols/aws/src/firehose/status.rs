@@ -51,6 +51,8 @@ pub(super) struct Report {
     /// See [`DatabaseStatus`].
     pub(super) time_zone: Option<String>,
     pub(super) last_rollback_ms: Option<u64>,
+    pub(super) lost_replay_ms: Option<u64>,
+    pub(super) positions_missing_ms: Option<u64>,
 }
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
@@ -70,6 +72,8 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             error_prefix_failure,
             time_zone,
             last_rollback_ms,
+            lost_replay_ms,
+            positions_missing_ms,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
         let buffering = stream.destination.buffering();
@@ -103,6 +107,8 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 mapping: mapping.to_owned(),
                 time_zone,
                 last_rollback_at: last_rollback_ms,
+                lost_replay_from: lost_replay_ms,
+                positions_missing_at: positions_missing_ms,
             }),
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,

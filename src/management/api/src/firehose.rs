@@ -106,6 +106,10 @@ pub struct DatabaseStatus {
     pub time_zone: Option<String>,
     /// When this leader last found that the database had lost committed records.
     pub last_rollback_at: Option<u64>,
+    /// The beginning of a replay that this rollback has undone. The next replay clears it.
+    pub lost_replay_from: Option<u64>,
+    /// When this leader last found no positions in the offsets table. A replay clears it.
+    pub positions_missing_at: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

@@ -345,6 +345,8 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
         show_field("mapping", &database.mapping);
         show_field("reloaded records", &stream.counts.reloaded);
         show_field("last rollback", &time(database.last_rollback_at));
+        show_field("lost replay from", &time(database.lost_replay_from));
+        show_field("positions missing", &time(database.positions_missing_at));
     }
     show_field("failed attempts", &stream.counts.failed_attempts);
     show_field("last delivery", &time(stream.last_delivery_at));

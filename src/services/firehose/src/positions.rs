@@ -1,5 +1,6 @@
 //! How far a PostgreSQL database has loaded each shard.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,9 @@ use crate::plan::Origin;
 /// The last record of a shard that a database has loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
+    /// The [`Checkpoint::epoch`] in which it was loaded.
+    #[serde(default)]
+    pub epoch: u64,
     /// Its offset.
     pub offset: u64,
     /// Its number among the records that came from that offset.
@@ -18,22 +22,28 @@ pub struct Position {
 }
 
 impl Position {
-    pub(crate) fn of(Origin { offset, subsequence, arrived_ms, .. }: Origin) -> Position {
-        Position { offset, subsequence, arrived_ms }
+    pub(crate) fn of(origin: Origin, epoch: u64) -> Position {
+        let Origin { offset, subsequence, arrived_ms, .. } = origin;
+        Position { epoch, offset, subsequence, arrived_ms }
     }
 
     /// Whether a database at `stored` lacks this record. A restore of the broker assigns offsets
     /// again, but with later times.
     pub fn is_after(&self, stored: Option<&Position>) -> bool {
-        stored.is_none_or(|stored| {
-            (self.offset, self.subsequence) > (stored.offset, stored.subsequence)
-                || self.arrived_ms > stored.arrived_ms
+        stored.is_none_or(|stored| match self.epoch.cmp(&stored.epoch) {
+            Ordering::Equal => self.is_later_than(stored),
+            order => order.is_gt(),
         })
+    }
+
+    fn is_later_than(&self, other: &Position) -> bool {
+        (self.offset, self.subsequence) > (other.offset, other.subsequence)
+            || self.arrived_ms > other.arrived_ms
     }
 
     /// Whether it is later in the same history, so that storing it moves nothing back.
     pub(crate) fn continues(&self, stored: Option<&Position>) -> bool {
-        self.is_after(stored) && stored.is_none_or(|stored| !stored.is_after(Some(self)))
+        stored.is_none_or(|stored| self.is_later_than(stored) && !stored.is_later_than(self))
     }
 }
 
@@ -43,10 +53,14 @@ pub type Positions = BTreeMap<u32, Position>;
 /// What a database should have before a delivery.
 #[derive(Clone, Debug, Default)]
 pub struct Checkpoint {
-    /// The value of `delivery_stream` in its offsets table.
-    pub key: String,
+    /// The id of the delivery stream.
+    pub stream_id: String,
+    /// Increases with each replay, so that its records are not skipped as a repeat.
+    pub epoch: u64,
     /// The positions that it has confirmed.
     pub positions: Positions,
+    /// Whether it is known to have none. The next transaction then stores `positions` again.
+    pub lacks_positions: bool,
     /// Only for a redrive: the next offset of each shard of the source.
     pub source_offsets: BTreeMap<u32, u64>,
 }
@@ -54,7 +68,7 @@ pub struct Checkpoint {
 /// What a database has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseState {
-    /// The content of its offsets table.
+    /// The position of each shard in its latest epoch.
     pub positions: Positions,
     /// Whether it lacks records that it has confirmed. A delivery stops at that.
     pub is_behind: bool,

@@ -1,5 +1,6 @@
 """For `make soak`: a real PostgreSQL that loses commits, and replays into it."""
 
+import subprocess
 import time
 
 import pytest
@@ -56,11 +57,9 @@ def finding(broker, stream):
 
 
 @pytest.mark.parametrize("is_idle", [False, True])
-@pytest.mark.parametrize("kept", [0, 10])
-def test_lost_commits_are_reloaded(broker, table, kept, is_idle):
-    stream = table.stream(broker)
-    if kept:
-        stream.put(*numbered(range(kept)))
+def test_lost_commits_are_reloaded(broker, table, is_idle):
+    stream, kept = table.stream(broker), 10
+    stream.put(*numbered(range(kept)))
     settled(broker, stream, 0, delivered=kept)
     table.back_up()
     stream.put(*numbered([-1, *range(kept, 20)]))
@@ -75,6 +74,111 @@ def test_lost_commits_are_reloaded(broker, table, kept, is_idle):
     labels = f'{{vhost="/",delivery_stream="{stream.name}"}}'
     metrics = Operator(broker).metrics("firehose_metrics")
     assert f"reloaded_records_total{labels} {21 - kept}" in metrics
+
+
+def load(broker, stream, numbers):
+    delivered = stream.status(broker)["delivered"]
+    stream.put(*numbered(numbers))
+    settled(broker, stream, 0, delivered=delivered + len(numbers))
+
+
+def replay(broker, stream, since, count):
+    delivered = stream.status(broker)["delivered"]
+    Operator(broker).cli("delivery-streams", "replay", stream.name, "--from", since)
+    settled(broker, stream, 0, delivered=delivered + count)
+
+
+def next_second():
+    time.sleep(1)
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+@pytest.mark.parametrize("statement", ["DROP TABLE", "DELETE FROM"])
+def test_missing_positions_reload_nothing(broker, table, statement, is_idle):
+    stream = table.stream(broker)
+    load(broker, stream, range(5))
+    table.back_up()
+    load(broker, stream, range(5, 10))
+    table.run(f"{statement} isthmus_firehose_offsets")
+    count = 10 if is_idle else 11
+    if not is_idle:
+        load(broker, stream, [10])
+    assert f"replay {stream.name} --from TIME" in finding(broker, stream)["reason"]
+    settled(broker, stream, 0, delivered=count, reloaded=0)
+    wait_for_rows(table, range(count))
+
+    table.restore()
+    stream.put(*numbered([count]))
+    wait_for_rows(table, range(count + 1))
+
+
+def test_a_backup_without_positions_is_reported(broker, table):
+    stream = table.stream(broker)
+    table.back_up()
+    load(broker, stream, range(5))
+    table.restore()
+    assert "cannot tell" in finding(broker, stream)["title"]
+    replay(broker, stream, "first", 5)
+    wait_for_rows(table, range(5))
+    assert stream.status(broker)["database"]["positions_missing_at"] is None
+
+
+def test_deliveries_wait_for_a_restore(broker, server, table, tmp_path):
+    def run(program, *words):
+        address = ["-h", "127.0.0.1", "-p", str(server.port), "-U", "admin", "-d", table.name]
+        subprocess.run([server.programs / program, *address, *words], check=True)
+
+    def wait_for_error(text):
+        stream.wait_until(broker, lambda now: text in (now["last_error"] or ""))
+
+    stream, dump = table.stream(broker), tmp_path / "dump"
+    load(broker, stream, range(5))
+    run("pg_dump", "-Fc", "-f", dump)
+    load(broker, stream, range(5, 10))
+    table.run("DROP TABLE t, isthmus_firehose_offsets")
+    stream.put(*numbered([10]))
+    wait_for_error("does not exist")
+    run("pg_restore", "--section=pre-data", dump)
+    wait_for_error("is being restored")
+    run("pg_restore", "--section=data", "--section=post-data", dump)
+    settled(broker, stream, 0, delivered=16, reloaded=5)
+    wait_for_rows(table, range(11))
+
+
+@pytest.mark.parametrize("kept", [5, 15])
+def test_a_restore_to_before_a_replay(broker, table, kept):
+    stream = table.stream(broker)
+    for first in (0, 5, 10):
+        since = next_second()
+        load(broker, stream, range(first, first + 5))
+        if first + 5 == kept:
+            table.back_up()
+    table.run("DELETE FROM t WHERE n >= 10")
+    replay(broker, stream, since, 5)
+    load(broker, stream, [15])
+    table.restore()
+    stream.put(*numbered([16]))
+    settled(broker, stream, 0, reloaded=16 - kept, delivered=38 - kept, lost=0)
+    wait_for_rows(table, range(17))
+    _, lost_replay, command = finding(broker, stream)["reason"].partition("--from ")
+    assert bool(lost_replay) == (kept == 15)
+    if lost_replay:
+        table.run("DELETE FROM t WHERE n >= 10")
+        replay(broker, stream, command, 7)
+        wait_for_rows(table, range(17))
+
+
+def test_a_replay_after_a_restore_leaves_no_gap(broker, table):
+    stream = table.stream(broker)
+    load(broker, stream, range(5))
+    table.back_up()
+    load(broker, stream, range(5, 10))
+    since = next_second()
+    load(broker, stream, range(10, 15))
+    table.restore()
+    replay(broker, stream, since, 10)
+    wait_for_rows(table, range(15))
 
 
 def test_a_reload_skips_the_sub_records_that_were_kept(broker, table):
@@ -126,14 +230,16 @@ def test_a_reload_does_not_repeat_records_that_were_redriven_after_an_outage(bro
 def test_records_that_the_source_no_longer_has_are_reported(broker, table):
     source = Stream(client(broker, "kinesis"))
     stream = table.stream(broker, **from_kinesis(source.arn))
+    put_keyed(source, [0])
+    settled(broker, stream, 0, delivered=1)
     table.back_up()
-    put_keyed(source, range(5))
+    put_keyed(source, range(1, 5))
     settled(broker, stream, 0, delivered=5)
     source.delete_stream()
     client(broker, "kinesis").create_stream(StreamName=source.name, ShardCount=1)
     table.restore()
     put_keyed(source, [5])
-    settled(broker, stream, 0, delivered=6, lost=5, unrecoverable=5)
+    settled(broker, stream, 0, delivered=6, lost=4, unrecoverable=4)
 
 
 def test_another_database_is_no_rollback(broker, server, table):
@@ -192,8 +298,7 @@ def test_reloads_and_replays_survive_failovers(tmp_path, table):
         put_keyed(source, range(50))
         stream.wait_for(cluster.leader(), delivered=50)
         table.back_up()
-        time.sleep(1)
-        since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        since = next_second()
         put_keyed(source, range(50, 100))
         stream.wait_for(cluster.leader(), delivered=100)
 

@@ -22,12 +22,14 @@ const FORMER_SHARDS_MAX: usize = 16;
 pub(in crate::firehose) struct Rewind {
     /// The offsets of a replay that has not started yet, by the id of each shard's stream.
     pub(super) replay: BTreeMap<u64, Offset>,
-    /// Changes with each replay, so that PostgreSQL does not skip the records as a repeat.
+    /// See [`Checkpoint::epoch`]; `None` before the first replay.
     epoch: Option<u64>,
     /// The destination that has confirmed `loaded`.
     target: String,
     /// By shard number.
     loaded: BTreeMap<u32, Loaded>,
+    /// See [`Checkpoint::lacks_positions`].
+    lacks_positions: bool,
     /// Whether a position can be in the middle of a record.
     has_sub_records: bool,
     /// Where the last reload ends, by the id of each shard's stream.
@@ -41,6 +43,15 @@ struct Loaded {
     first: Offset,
     first_ms: u64,
     last: Position,
+    replayed: Option<Replayed>,
+}
+
+/// Where the last replay of a shard began.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Replayed {
+    epoch: u64,
+    first: Offset,
+    first_ms: u64,
 }
 
 /// What a database that is behind needs.
@@ -50,13 +61,25 @@ pub(super) struct Reload {
     pub(super) records: u64,
     /// The records that the source no longer has.
     pub(super) lost: u64,
+    /// Whether it has no positions, so that nobody knows which rows it has.
+    pub(super) lacks_positions: bool,
+    /// When the first record of a replay arrived that the database has lost.
+    pub(super) lost_replay_ms: Option<u64>,
 }
 
 impl Rewind {
     pub(super) fn checkpoint(&self, stream_id: &str) -> Checkpoint {
-        let key = self.epoch.map_or_else(|| stream_id.to_owned(), |it| format!("{stream_id}/{it}"));
-        let positions = self.loaded.iter().map(|(shard, loaded)| (*shard, loaded.last)).collect();
-        Checkpoint { key, positions, ..Checkpoint::default() }
+        Checkpoint {
+            stream_id: stream_id.to_owned(),
+            epoch: self.epoch(),
+            positions: self.loaded.iter().map(|(shard, loaded)| (*shard, loaded.last)).collect(),
+            lacks_positions: self.lacks_positions,
+            ..Checkpoint::default()
+        }
+    }
+
+    fn epoch(&self) -> u64 {
+        self.epoch.unwrap_or(0)
     }
 
     /// Whether a reload has yet to pass `offset`.
@@ -83,8 +106,11 @@ impl Rewind {
         !self.replay.is_empty() && unfinished.is_none_or(|plan| plan.ranges.iter().all(covers))
     }
 
-    pub(super) fn start_epoch(&mut self, epoch: u64) {
-        *self = Rewind { epoch: Some(epoch), ..Rewind::default() };
+    /// The epoch is a time, so that a restored broker does not use one again.
+    pub(super) fn start_epoch(&mut self, now_ms: u64) {
+        self.epoch = Some(now_ms.max(self.epoch().saturating_add(1)));
+        self.replay.clear();
+        self.reload_ends.clear();
     }
 
     /// Notes the `positions` of `target` after it has loaded `ranges`.
@@ -97,6 +123,7 @@ impl Rewind {
     ) {
         target.clone_into(&mut self.target);
         self.has_sub_records |= has_sub_records;
+        self.lacks_positions = false;
         for range in ranges {
             // A stream that was created again has the rows of its predecessor until it loads a record.
             let last =
@@ -104,7 +131,11 @@ impl Rewind {
             let Some(&last) = last else { continue };
             let (queue, first, first_ms) = (range.id().0, range.first, range.times_ms.0);
             let known = self.loaded.get(&range.shard).filter(|it| it.queue == queue).copied();
-            let loaded = known.unwrap_or(Loaded { queue, first, first_ms, last });
+            let mut loaded =
+                known.unwrap_or(Loaded { queue, first, first_ms, last, replayed: None });
+            if last.epoch > loaded.last.epoch && first <= loaded.last.offset {
+                loaded.replayed = Some(Replayed { epoch: last.epoch, first, first_ms });
+            }
             self.loaded.insert(range.shard, Loaded { last, ..loaded });
         }
         let former = self.loaded.iter().filter(|(_, it)| !is_current(QueueId(it.queue)));
@@ -122,15 +153,26 @@ impl Rewind {
         shards: &[ShardState],
     ) -> Reload {
         let by_id = BTreeMap::from_iter(shards.iter().map(|shard| (shard.id.0, shard)));
+        let (epoch, mut reload) = (self.epoch(), Reload::default());
         // The replay of 0.4.0: someone has deleted the positions, and reset the offset.
         let is_reset = |loaded: &Loaded| {
-            by_id.get(&loaded.queue).is_some_and(|it| it.stored <= Some(loaded.last.offset))
+            loaded.last.epoch == epoch
+                && by_id.get(&loaded.queue).is_some_and(|it| it.stored <= Some(loaded.last.offset))
         };
-        let is_new_database = target != self.target;
-        if found.is_empty() && (is_new_database || self.loaded.values().any(is_reset)) {
-            self.loaded.clear();
+        let Some(found_epoch) = found.values().map(|it| it.epoch).max() else {
+            if target != self.target || self.loaded.values().any(is_reset) {
+                self.loaded.clear();
+            }
+            // A migration may have dropped only the offsets table. A reload would duplicate rows.
+            self.lacks_positions = !self.loaded.is_empty();
+            return Reload { lacks_positions: self.lacks_positions, ..reload };
+        };
+        self.lacks_positions = false;
+        // A database from before the last replay ends it, unless it has yet to load anything.
+        if self.loaded.values().any(|it| it.last.epoch == epoch) {
+            self.epoch = Some(found_epoch);
         }
-        let (mut reload, has_sub_records) = (Reload::default(), self.has_sub_records);
+        let (has_sub_records, next_epoch) = (self.has_sub_records, self.epoch());
         self.loaded.retain(|number, loaded| {
             let found = found.get(number);
             if !loaded.last.is_after(found) {
@@ -139,13 +181,25 @@ impl Rewind {
             if found.is_none() && is_reset(loaded) {
                 return false;
             }
-            let (missing, end) = (loaded.first_missing(found), loaded.last.offset + 1);
+            let (mut missing, end) = (loaded.first_missing(found), loaded.last.offset + 1);
+            let replayed = loaded.replayed.take_if(|it| found.is_none_or(|at| at.epoch < it.epoch));
+            match replayed.filter(|it| it.first < missing) {
+                // The database has the beginning of the replay in another shard.
+                Some(replayed) if replayed.epoch == found_epoch => missing = replayed.first,
+                // The rows that were deleted for the replay may be back, or not.
+                Some(Replayed { first_ms, .. }) => {
+                    reload.lost_replay_ms =
+                        Some(reload.lost_replay_ms.map_or(first_ms, |ms| ms.min(first_ms)));
+                }
+                None => {}
+            }
             match by_id.get(&loaded.queue) {
                 None => reload.lost += end.saturating_sub(missing),
                 Some(shard) => {
                     reload.lost += shard.first.min(end).saturating_sub(missing);
                     // The database skips the sub-records that it has.
-                    let is_partial = has_sub_records && found.is_some_and(|it| it.offset < missing);
+                    let is_partial = has_sub_records
+                        && found.is_some_and(|it| it.epoch == next_epoch && it.offset < missing);
                     let from = (missing - u64::from(is_partial)).max(shard.first);
                     if from < shard.position() {
                         reload.records += shard.position() - from;
@@ -166,7 +220,9 @@ impl Loaded {
             Some(found) if found.arrived_ms < self.first_ms => {
                 self.first.min(found.offset.saturating_add(1))
             }
-            Some(found) if found.offset <= self.last.offset => found.offset + 1,
+            Some(found) if found.offset <= self.last.offset || found.epoch < self.last.epoch => {
+                found.offset.saturating_add(1)
+            }
             // None, or one from before a restore of the broker.
             _ => self.first,
         }

@@ -23,10 +23,16 @@ const CHECK_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::fr
 /// New records wait for a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long positions must be missing before deliveries continue without them. A restore from a
+/// script cannot be recognized until it has created the offsets table.
+const RESTORE_GRACE: Duration = Duration::from_secs(10);
+
 /// When the database is checked next, if no delivery does that.
 pub(super) struct DatabaseChecks {
     due: Instant,
     pause: Duration,
+    /// Since when every check has found no positions.
+    missing_since: Option<Instant>,
 }
 
 impl DatabaseChecks {
@@ -35,7 +41,7 @@ impl DatabaseChecks {
     }
 
     fn after(pause: Duration) -> DatabaseChecks {
-        DatabaseChecks { due: Instant::now() + pause, pause }
+        DatabaseChecks { due: Instant::now() + pause, pause, missing_since: None }
     }
 }
 
@@ -62,16 +68,18 @@ impl Worker {
         let offsets = Vec::from_iter(offsets);
         self.store_plan(None).await?;
         self.store_offsets(offsets).await?;
-        let epoch = u64::from_be_bytes(self.shared.env.random());
+        let now_ms = self.shared.env.now_ms();
         self.edit_progress(|progress| {
             // Otherwise another request has arrived, and the next step starts both.
             if progress.rewind.replay == rewind.replay {
-                progress.rewind.start_epoch(epoch);
+                progress.rewind.start_epoch(now_ms);
             }
         })
         .await?;
         let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
         tracing::info!(vhost, name, "Firehose replay started");
+        let mut report = self.stream.activity.report.lock();
+        (report.positions_missing_ms, report.lost_replay_ms) = (None, None);
         Ok(true)
     }
 
@@ -101,23 +109,45 @@ impl Worker {
     pub(super) async fn reload(&mut self, target: &str, found: &Positions) -> Result<(), Error> {
         let (shards, _) = self.look(&[]).await?;
         let reload = self.rewind().roll_back((target, found), &shards);
-        self.store_plan(None).await?;
-        self.edit_progress(|progress| progress.rewind.begin_reload(&shards)).await?;
-        self.store_offsets(reload.offsets).await?;
+        if reload.lacks_positions {
+            let due = *self.checks.missing_since.get_or_insert_with(Instant::now) + RESTORE_GRACE;
+            if Instant::now() < due {
+                (self.retry_at, self.checks.due) = (due, due);
+                return Ok(());
+            }
+        }
+        self.checks.missing_since = None;
+        if !reload.offsets.is_empty() {
+            self.store_plan(None).await?;
+            self.edit_progress(|progress| progress.rewind.begin_reload(&shards)).await?;
+            self.store_offsets(reload.offsets).await?;
+        }
         self.edit_progress(|progress| drop(progress.rewind.roll_back((target, found), &shards)))
             .await?;
         let (reloaded, lost) = (reload.records, reload.lost);
-        if reloaded + lost > 0 {
-            let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
+        let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
+        if reload.lacks_positions {
+            tracing::warn!(
+                vhost,
+                name,
+                "PostgreSQL has no positions in isthmus_firehose_offsets; nothing is reloaded, so \
+                 replay the delivery stream if rows are missing"
+            );
+            self.stream.activity.report.lock().positions_missing_ms =
+                Some(self.shared.env.now_ms());
+        }
+        if reloaded + lost > 0 || reload.lost_replay_ms.is_some() {
             tracing::warn!(
                 vhost,
                 name,
                 reloaded,
                 lost,
+                lost_replay = reload.lost_replay_ms.is_some(),
                 "PostgreSQL lost committed records; reloading those that the source still has"
             );
             let mut report = self.stream.activity.report.lock();
             report.last_rollback_ms = Some(self.shared.env.now_ms());
+            report.lost_replay_ms = reload.lost_replay_ms;
             report.counts.reloaded += reloaded;
             report.counts.unrecoverable += lost;
             report.counts.received += lost;
@@ -146,10 +176,12 @@ impl Worker {
             return Ok(Duration::ZERO);
         };
         self.note_time_zone(&state);
+        let missing_since = self.checks.missing_since.filter(|_| state.is_behind);
+        self.checks =
+            DatabaseChecks { missing_since, ..DatabaseChecks::after(pause.min(CHECK_PAUSES.1)) };
         if state.is_behind {
             self.reload(&destination.target(), &state.positions).await?;
         }
-        self.checks = DatabaseChecks::after(pause.min(CHECK_PAUSES.1));
         Ok(Duration::ZERO)
     }
 }

@@ -8,6 +8,7 @@ use isthmus_api::firehose::{DeliveryReading, DeliveryState};
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use crate::api::findings::trend::Increase;
 use crate::api::findings::words::{counted, duration, quoted};
+use crate::api::stats::time_text;
 
 /// How long error records and lost records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
@@ -44,7 +45,8 @@ impl Checks {
             let [mut errors, mut lost] = before.remove(&one.full_name()).unwrap_or_default();
             let expired = one.counts.lost.saturating_sub(one.counts.unrecoverable);
             found.extend(overtaken(one, lost.observe(expired, MEMORY, now)));
-            found.extend(rollback(one, now_ms).into_iter().chain(time_zone(one)));
+            found.extend(rollback(one, now_ms).or_else(|| missing_positions(one, now_ms)));
+            found.extend(time_zone(one));
             found.extend(backlog(one).into_iter().chain(secret(one)));
             // The pause after a restore has its own finding.
             if !is_paused_after_restore {
@@ -128,15 +130,25 @@ fn secret(of: &DeliveryReading) -> Option<Finding> {
 }
 
 fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
-    let age_ms = now_ms.saturating_sub(of.database.as_ref()?.last_rollback_at?);
-    (age_ms < ROLLBACK_MEMORY_MS).then(|| {
+    let database = of.database.as_ref()?;
+    let at_ms =
+        database.last_rollback_at.filter(|at| Some(*at) >= database.positions_missing_at)?;
+    (now_ms.saturating_sub(at_ms) < ROLLBACK_MEMORY_MS).then(|| {
         let (reloaded, lost) = (of.counts.reloaded, of.counts.unrecoverable);
+        let replay = database.lost_replay_from.map(|from| {
+            format!(
+                " It also lost a replay, which is not repeated. If its rows are missing or \
+                 outdated, run: {}",
+                replay_command(of, &time_text(from))
+            )
+        });
         let reason = format!(
             "{} lacked records that it had committed, as after a failover or a restore. Reloading \
-             covers {}; the broker no longer has {}.",
+             covers {}; the broker no longer has {}.{}",
             of.target,
             counted(reloaded, "record"),
             counted(lost, "record"),
+            replay.unwrap_or_default(),
         );
         let advice = match lost {
             0 => "Other writers may have lost commits too. Synchronous replication prevents this.",
@@ -145,6 +157,28 @@ fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
         let what = "found that its database lost commits";
         finding(of, Kind::DeliveryRollback, what, reason, advice).graded(Severity::Urgent, lost > 0)
     })
+}
+
+fn missing_positions(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
+    let age_ms = now_ms.saturating_sub(of.database.as_ref()?.positions_missing_at?);
+    (age_ms < ROLLBACK_MEMORY_MS).then(|| {
+        let reason = format!(
+            "Its positions in isthmus_firehose_offsets were gone, as after a migration that drops \
+             that table or a restore without it. It continues with new records and reloads \
+             nothing. If {} lacks rows, run this with the time of the first missing one: {}",
+            of.target,
+            replay_command(of, "TIME"),
+        );
+        let advice = "Check the table for missing rows. Exclude isthmus_firehose_offsets from \
+                      schema migrations, and include it in backups.";
+        let what = "cannot tell whether its database lost rows";
+        finding(of, Kind::DeliveryRollback, what, reason, advice)
+    })
+}
+
+fn replay_command(of: &DeliveryReading, from: &str) -> String {
+    let vhost = if of.vhost == "/" { String::new() } else { format!(" --vhost {}", of.vhost) };
+    format!("isthmus delivery-streams replay {} --from {from}{vhost}", of.name)
 }
 
 fn time_zone(of: &DeliveryReading) -> Option<Finding> {

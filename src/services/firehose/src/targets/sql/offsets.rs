@@ -5,7 +5,7 @@ use tokio_postgres::{Client, Error};
 
 use super::Database;
 use super::command::identifiers;
-use crate::positions::{DatabaseState, Position, Positions};
+use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
 use crate::retries::Problem;
 
 /// It is in the schema of the destination table.
@@ -15,32 +15,48 @@ const TABLE: &str = "isthmus_firehose_offsets";
 const SERVER: &str = "SELECT pg_is_in_recovery(), current_setting('TimeZone'), \
     extract(timezone FROM now()) = 0 AND extract(timezone FROM now() + interval '6 months') = 0";
 
-/// The rows of one delivery stream.
+/// Whether a restore is running. A dump creates the primary key only after it has loaded all data.
+const IS_RESTORING: &str = "SELECT 1 WHERE to_regclass($1) IS NOT NULL \
+    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique) \
+    OR EXISTS (SELECT FROM pg_stat_activity \
+    WHERE datname = current_database() AND application_name = 'pg_restore')";
+
+/// Keeps Pgpool-II from sending a query to a standby, whose lag would look like lost commits.
+const ON_PRIMARY: &str = "/*NO LOAD BALANCE*/";
+
+/// The rows of one delivery stream. Their key is its id, followed by `/EPOCH` after a replay.
 pub(super) struct Offsets<'o> {
     client: &'o Client,
     database: &'o Database,
-    key: &'o str,
+    checkpoint: &'o Checkpoint,
     /// The quoted name.
     table: String,
 }
 
 impl<'o> Offsets<'o> {
-    pub(super) fn new(client: &'o Client, database: &'o Database, key: &'o str) -> Offsets<'o> {
+    pub(super) fn new(
+        client: &'o Client,
+        database: &'o Database,
+        checkpoint: &'o Checkpoint,
+    ) -> Offsets<'o> {
         let table = &database.command.table;
         let table = identifiers(&[&table[..table.len() - 1], &[TABLE.into()]].concat(), ".");
-        Offsets { client, database, key, table }
+        Offsets { client, database, checkpoint, table }
     }
 
+    /// Fails without the destination table: the database may be awaiting its restore.
     pub(super) async fn exists(&self) -> Result<bool, Error> {
-        let query = "SELECT 1 WHERE to_regclass($1) IS NOT NULL";
-        Ok(!self.client.query_typed(query, &[(&self.table, Type::TEXT)]).await?.is_empty())
+        let query = format!("{ON_PRIMARY} SELECT to_regclass($1) IS NOT NULL, $2::regclass::text");
+        let destination = identifiers(&self.database.command.table, ".");
+        let rows = self
+            .client
+            .query_typed(&query, &[(&self.table, Type::TEXT), (&destination, Type::TEXT)])
+            .await?;
+        rows.first().map_or(Ok(false), |row| row.try_get(0))
     }
 
-    /// `IF NOT EXISTS` would need the right to create tables even if this one exists.
+    /// It needs the right to create tables even if this one exists.
     pub(super) async fn create(&self) -> Result<(), Error> {
-        if self.exists().await? {
-            return Ok(());
-        }
         let statement = format!(
             "CREATE TABLE IF NOT EXISTS {} (delivery_stream text, shard bigint, \
              record_offset bigint NOT NULL, subsequence bigint NOT NULL, \
@@ -50,16 +66,25 @@ impl<'o> Offsets<'o> {
         self.client.batch_execute(&statement).await
     }
 
+    /// Earlier epochs count, because a backup from before a replay has only those.
     pub(super) async fn read(&self) -> Result<Positions, Error> {
         let query = format!(
-            "SELECT shard, record_offset, subsequence, arrived_ms FROM {} WHERE delivery_stream = $1",
+            "{ON_PRIMARY} SELECT shard, record_offset, subsequence, arrived_ms, \
+             substr(delivery_stream, length($1) + 2) FROM {} \
+             WHERE starts_with(delivery_stream || '/', $1 || '/')",
             self.table
         );
-        let mut positions = Positions::new();
-        for row in self.client.query_typed(&query, &[(&self.key, Type::TEXT)]).await? {
+        let (id, mut positions) = (&self.checkpoint.stream_id, Positions::new());
+        for row in self.client.query_typed(&query, &[(id, Type::TEXT)]).await? {
             let number = |index: usize| row.try_get(index).map(i64::cast_unsigned);
             let (offset, subsequence, arrived_ms) = (number(1)?, number(2)? as u32, number(3)?);
-            positions.insert(number(0)? as u32, Position { offset, subsequence, arrived_ms });
+            let (shard, epoch) =
+                (number(0)? as u32, row.try_get::<_, &str>(4)?.parse().unwrap_or(0));
+            let position = Position { epoch, offset, subsequence, arrived_ms };
+            // A restored broker does not know the replays after its backup.
+            if epoch <= self.checkpoint.epoch && position.is_after(positions.get(&shard)) {
+                positions.insert(shard, position);
+            }
         }
         Ok(positions)
     }
@@ -81,18 +106,33 @@ impl<'o> Offsets<'o> {
                 time_zone = Some(row.try_get::<_, &str>(1)?.chars().take(64).collect());
             }
         }
-        let is_behind = confirmed.iter().any(|(shard, end)| end.is_after(positions.get(shard)));
+        let differs = confirmed.iter().any(|(shard, end)| end.is_after(positions.get(shard)));
+        if differs && self.is_restoring().await? {
+            let why = format!(
+                "{} is being restored: pg_restore is connected, or {TABLE} has no primary key yet",
+                self.database.url.origin()
+            );
+            return Ok(Err(Problem::new("PostgreSQL.CopyFailed", why)));
+        }
+        let is_behind = differs && !(positions.is_empty() && self.checkpoint.lacks_positions);
         Ok(Ok(DatabaseState { positions, is_behind, time_zone }))
     }
 
+    async fn is_restoring(&self) -> Result<bool, Error> {
+        let query = format!("{ON_PRIMARY} {IS_RESTORING}");
+        Ok(!self.client.query_typed(&query, &[(&self.table, Type::TEXT)]).await?.is_empty())
+    }
+
     pub(super) async fn store(&self, shard: u32, end: Position) -> Result<(), Error> {
-        let Position { offset, subsequence, arrived_ms } = end;
+        let Position { epoch, offset, subsequence, arrived_ms } = end;
+        let id = &self.checkpoint.stream_id;
+        let key = if epoch == 0 { id.clone() } else { format!("{id}/{epoch}") };
         let statement = format!(
             "INSERT INTO {} VALUES ($1, {shard}, {offset}, {subsequence}, {arrived_ms}) \
              ON CONFLICT (delivery_stream, shard) DO UPDATE SET record_offset = {offset}, \
              subsequence = {subsequence}, arrived_ms = {arrived_ms}",
             self.table
         );
-        self.client.query_typed(&statement, &[(&self.key, Type::TEXT)]).await.map(drop)
+        self.client.query_typed(&statement, &[(&key, Type::TEXT)]).await.map(drop)
     }
 }

@@ -72,11 +72,11 @@ pub(super) async fn deliver(
     options: &LoadOptions,
     mut items: Vec<Item>,
 ) -> Vec<ErrorRecord> {
-    let mut ends = Positions::new();
+    let (epoch, mut ends) = (delivery.plan.checkpoint.epoch, Positions::new());
     for Item { origin, .. } in &items {
         let end = ends.entry(origin.shard).or_default();
         let arrived_ms = end.arrived_ms.max(origin.arrived_ms);
-        *end = Position { arrived_ms, ..Position::of(*origin) };
+        *end = Position { arrived_ms, ..Position::of(*origin, epoch) };
     }
     let mut may_have_committed = delivery.plan.is_repeat;
     loop {
@@ -85,7 +85,7 @@ pub(super) async fn deliver(
                 // What an unconfirmed commit has loaded is not counted yet.
                 let confirmed = if may_have_committed { confirmed(delivery) } else { &before };
                 let total = items.len();
-                items.retain(|item| is_new(item, &before) || is_new(item, confirmed));
+                items.retain(|item| is_new(item, epoch, &before) || is_new(item, epoch, confirmed));
                 items.truncate(items.len().saturating_sub(ignored));
                 delivery.retries.succeeded();
                 delivery.count(&items);
@@ -123,8 +123,8 @@ fn confirmed<'d>(delivery: &'d Delivery<'_>) -> &'d Positions {
     latest.map_or(&delivery.plan.checkpoint.positions, |state| &state.positions)
 }
 
-fn is_new(item: &Item, positions: &Positions) -> bool {
-    Position::of(item.origin).is_after(positions.get(&item.origin.shard))
+fn is_new(item: &Item, epoch: u64, positions: &Positions) -> bool {
+    Position::of(item.origin, epoch).is_after(positions.get(&item.origin.shard))
 }
 
 /// The last source position of redriven `items` in each shard. After an outage the database's own is
@@ -134,7 +134,7 @@ fn redriven(plan: &Plan, items: &[Item]) -> Positions {
     for origin in items.iter().filter_map(|item| Some(plan.queued_at(item.origin)?.origin)) {
         // A replay must not be skipped.
         let next = plan.checkpoint.source_offsets.get(&origin.shard);
-        let position = Position::of(origin);
+        let position = Position::of(origin, plan.checkpoint.epoch);
         if next.is_some_and(|next| origin.offset < *next)
             && position.continues(positions.get(&origin.shard))
         {
@@ -152,10 +152,11 @@ async fn attempt(
     ends: &Positions,
 ) -> Result<Attempt, Problem> {
     let (client, driver) = database.connect(delivery.sinks).await?;
-    let offsets = Offsets::new(&client, database, &delivery.plan.checkpoint.key);
+    let offsets = Offsets::new(&client, database, &delivery.plan.checkpoint);
     let (budget, stream) = (Arc::clone(&driver.budget), &delivery.plan.stream_id);
-    let redriven = redriven(&delivery.plan, items);
-    let load = Load { client: &client, budget, database, options, stream, offsets, redriven };
+    let (epoch, redriven) = (delivery.plan.checkpoint.epoch, redriven(&delivery.plan, items));
+    let load =
+        Load { client: &client, budget, database, options, stream, offsets, epoch, redriven };
     database.run(driver, delivery.on_failure, load.run(items, ends, confirmed(delivery))).await?
 }
 
@@ -177,7 +178,7 @@ impl Sinks {
             };
             let invalid = |problem: Problem| Invalid(problem.message);
             let (client, driver) = database.connect(self).await.map_err(invalid)?;
-            let offsets = Offsets::new(&client, database, &checkpoint.key);
+            let offsets = Offsets::new(&client, database, checkpoint);
             let reading = async {
                 let exists = offsets.exists().await?;
                 let positions = if exists { offsets.read().await? } else { Positions::new() };
@@ -195,6 +196,7 @@ struct Load<'l> {
     options: &'l LoadOptions,
     stream: &'l str,
     offsets: Offsets<'l>,
+    epoch: u64,
     redriven: Positions,
 }
 
@@ -206,7 +208,12 @@ impl Load<'_> {
         ends: &Positions,
         confirmed: &Positions,
     ) -> Result<Result<Attempt, Problem>, Error> {
-        self.offsets.create().await?;
+        if !self.offsets.exists().await? {
+            match self.offsets.state(Positions::new(), confirmed).await? {
+                Ok(state) if !state.is_behind => self.offsets.create().await?,
+                other => return Ok(other.map(Attempt::Behind)),
+            }
+        }
         let writer = match self.columns().await? {
             Ok(columns) => Writer::new(&self.database.command.table, self.options, columns),
             Err(problem) => return Ok(Err(problem)),
@@ -221,6 +228,13 @@ impl Load<'_> {
             Ok(state) if !state.is_behind => state,
             other => return Ok(other.map(Attempt::Behind)),
         };
+        // With its positions back, a later rollback is found again.
+        if after.positions.is_empty() {
+            for (shard, end) in confirmed {
+                self.offsets.store(*shard, *end).await?;
+            }
+            after.positions.clone_from(confirmed);
+        }
         let before = after.positions.clone();
         // First, so that a server that cannot write fails before any record is blamed.
         let ends = ends.iter().filter(|(shard, end)| end.is_after(before.get(shard)));
@@ -230,7 +244,9 @@ impl Load<'_> {
             after.positions.insert(*shard, *end);
         }
         self.client.batch_execute("SAVEPOINT copy").await?;
-        let new = Vec::from_iter(items.iter().enumerate().filter(|(_, it)| is_new(it, &before)));
+        let new = Vec::from_iter(
+            items.iter().enumerate().filter(|(_, it)| is_new(it, self.epoch, &before)),
+        );
         let (mut rejected, mut has_loaded, mut ignored) = (Vec::new(), false, 0);
         for run in runs(&new, COPY_RECORDS_MAX, COPY_BYTES_MAX, |(_, item)| item.data.len()) {
             let given = Vec::from_iter(run.iter().map(|(index, item)| (*index, item.data.clone())));
