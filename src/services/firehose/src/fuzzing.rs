@@ -67,6 +67,7 @@ fn load_rows(setting: &str, data: &[u8]) {
         is_array,
         is_json,
         has_default: is_json,
+        is_identity: is_array,
         time,
     });
     for options in [setting, "", "csv", "json 'auto'", "json 'auto' on conflict (a) do update"] {

@@ -132,6 +132,18 @@ def test_the_last_record_of_a_key_wins(broker, server):
     assert table.rows("id, a, b") == [(0, 398, 1), (1, None, 7), (2, 3, 7)]
 
 
+@pytest.mark.parametrize("clause", ["", "ON CONFLICT DO NOTHING", "ON CONFLICT (n) DO UPDATE"])
+def test_identity_columns_keep_given_values(broker, server, clause):
+    table = Table(server, "id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int UNIQUE, a int")
+    stream = table.stream(broker, f"JSON 'auto' {clause}")
+    stream.put(*encoded({"id": 4711, "n": 1, "a": 1}, {"n": 2}))
+    stream.wait_for(broker, delivered=2)
+    stream.put(*encoded({"id": 4711, "n": 1, "a": 2}, {"id": 4712, "n": 3}))
+    status = stream.wait_for(broker, received=4, lag=0, state="idle")
+    assert status["error_records"] == (0 if clause else 1)
+    assert table.rows() == [(1, 2, None), (4711, 1, 2 if "UPDATE" in clause else 1), (4712, 3, None)]
+
+
 def test_lines_are_upserted_into_an_identity_key(broker, server):
     table = Table(server, "id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n text")
     stream = table.stream(broker, "ON CONFLICT (id) DO UPDATE")

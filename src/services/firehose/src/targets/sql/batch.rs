@@ -121,7 +121,8 @@ impl Writer {
         let rows = self.without_overwritten(key, rows);
         let commands = rows.chunk_by(|a, b| a.keys().eq(b.keys())).map(|rows| {
             let used = BTreeSet::from_iter(rows[0].keys().copied());
-            let mut names = self.names(used.iter().copied());
+            let updated = used.iter().copied().filter(|at| !self.table.columns[*at].is_identity);
+            let mut names = self.names(updated);
             names.retain(|name| !key.contains(name));
             let set = names.iter().map(|name| format!("{0} = excluded.{0}", identifier(name)));
             let action = match Vec::from_iter(set).join(", ") {

@@ -16,6 +16,8 @@ pub(crate) struct Column {
     /// Whether its type, or that of its elements, is `json` or `jsonb`.
     pub(crate) is_json: bool,
     pub(crate) has_default: bool,
+    /// `GENERATED ALWAYS AS IDENTITY`: a value can be inserted, but not updated.
+    pub(crate) is_identity: bool,
     /// Set only with the standard mapping.
     pub(crate) time: Option<TimeColumn>,
 }

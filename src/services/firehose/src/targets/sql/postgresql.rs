@@ -282,7 +282,8 @@ impl Load<'_> {
         for row in self.client.query_typed(COLUMNS, &[(&table, Type::TEXT)]).await? {
             let (name, output): (String, &str) = (row.try_get(0)?, row.try_get(2)?);
             let (is_generated, is_identity): (bool, bool) = (row.try_get(4)?, row.try_get(5)?);
-            let is_omitted = is_generated || (is_identity && is_json && !key.contains(&name));
+            // The legacy mapping would load null for a missing field.
+            let is_omitted = is_generated || (is_identity && !is_standard);
             let is_time = matches!(output, "timestamp_out" | "timestamptz_out" | "date_out");
             let time =
                 TimeColumn { unit: options.time_unit, ignores_offset: output == "timestamp_out" };
@@ -291,6 +292,7 @@ impl Load<'_> {
                 is_array: row.try_get(1)?,
                 is_json: matches!(output, "json_out" | "jsonb_out"),
                 has_default: row.try_get(3)?,
+                is_identity,
                 time: (is_time && is_standard).then_some(time),
             };
             all.push((column, is_omitted));
