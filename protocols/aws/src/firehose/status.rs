@@ -105,6 +105,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             },
             database: stream.destination.mapping_name().map(|mapping| DatabaseStatus {
                 mapping: mapping.to_owned(),
+                upserts: stream.destination.upserts(),
                 time_zone,
                 last_rollback_at: last_rollback_ms,
                 lost_replay_from: lost_replay_ms,

@@ -102,6 +102,9 @@ pub struct DeliveryReading {
 pub struct DatabaseStatus {
     /// How records become rows: `standard` or `legacy`.
     pub mapping: String,
+    /// Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows.
+    #[serde(default)]
+    pub upserts: bool,
     /// The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it.
     pub time_zone: Option<String>,
     /// When this leader last found that the database had lost committed records.

@@ -16,7 +16,7 @@ use super::data_streams::{show_field, span, tag_changes};
 use super::objects::list_path;
 use super::streams::time_text;
 use super::table::table;
-use super::{Broker, ManageError, Target, json_file, say};
+use super::{Broker, ManageError, Target, complain, json_file, say};
 use crate::api_client::{Reply, segment};
 use crate::confirm::{Confirm, counted};
 
@@ -107,6 +107,8 @@ pub enum StreamsCommand {
     Redrive {
         /// The delivery stream name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Deliver the records since a time again, as far as the source still has them
     Replay {
@@ -210,7 +212,14 @@ pub(super) fn streams(
         StreamsCommand::Errors { name, offset, limit } => {
             return errors(broker, &path(name, &format!("/errors?offset={offset}&limit={limit}")));
         }
-        StreamsCommand::Redrive { name } => {
+        StreamsCommand::Redrive { name, confirm } => {
+            if upserts(broker, &path(name, "")) {
+                complain(
+                    &"warning: redriven records overwrite newer rows with the same key. A replay \
+                      from the oldest error record keeps the order.",
+                );
+                confirm.ask(broker, &format!("Redrive '{name}'"))?;
+            }
             let path = path(name, "/errors/redrive");
             let started = broker.post_for::<ErrorRecordCount>(&path, &json!({}))?;
             match started.records {
@@ -250,6 +259,12 @@ pub(super) fn streams(
     };
     say(&done);
     Ok(())
+}
+
+/// False if the status cannot be read; the next request then reports why.
+fn upserts(broker: &Broker, path: &str) -> bool {
+    let reply = broker.get::<DeliveryStreamStatus>(path);
+    reply.is_ok_and(|reply| reply.reading.database.as_ref().is_some_and(|it| it.upserts))
 }
 
 fn source(stream: &DeliveryReading) -> &str {

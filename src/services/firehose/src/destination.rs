@@ -173,6 +173,11 @@ impl Destination {
         })
     }
 
+    /// Whether it updates PostgreSQL's rows, so that the order of records matters.
+    pub fn upserts(&self) -> bool {
+        self.load_options().is_some_and(LoadOptions::upserts)
+    }
+
     /// Whether nodes without data format 6 would refuse or misread it.
     pub fn needs_format_6(&self) -> bool {
         self.load_options().is_some_and(|it| it.names_mapping || it.mapping == Mapping::Standard)

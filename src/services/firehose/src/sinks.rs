@@ -184,8 +184,8 @@ impl Sinks {
     }
 
     /// Processes and delivers the records of `plan`. It retries for as long as the destination's
-    /// settings say, and S3 without a limit; `on_failure` is told before each retry. The
-    /// future can be dropped at any time, and the plan be repeated.
+    /// settings say, and S3 and upserts without a limit; `on_failure` is told before each retry.
+    /// The future can be dropped at any time, and the plan be repeated.
     ///
     /// # Errors
     /// If nothing can be sent: [`Sinks::check`] fails, or the plan lacks the schema.

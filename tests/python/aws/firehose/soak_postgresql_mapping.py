@@ -144,6 +144,24 @@ def test_identity_columns_keep_given_values(broker, server, clause):
     assert table.rows() == [(1, 2, None), (4711, 1, 2 if "UPDATE" in clause else 1), (4712, 3, None)]
 
 
+def test_an_upsert_waits_for_the_end_of_an_outage(broker, server):
+    table = Table(server, "id int PRIMARY KEY, n int CHECK (n >= 0)")
+    stream = table.stream(broker, "JSON 'auto' ON CONFLICT (id) DO UPDATE")
+    update(stream, RetryOptions={"DurationInSeconds": 0})
+    server.run(f"ALTER DATABASE {table.name} ALLOW_CONNECTIONS false")
+    stream.put(*encoded({"id": 1, "n": 1}))
+    stream.wait_until(broker, lambda now: now["failed_attempts"] >= 2)
+    stream.put(*encoded({"id": 1, "n": 2}, {"id": 1, "n": -1}))
+    server.run(f"ALTER DATABASE {table.name} ALLOW_CONNECTIONS true")
+    stream.wait_for(broker, delivered=2, error_records=1)
+    assert table.rows() == [(1, 2)]
+
+    def findings():
+        return str(Operator(broker).findings("delivery_stream", stream.name))
+
+    eventually(lambda: "overwrites newer rows" in findings(), PATIENCE_S)
+
+
 def test_lines_are_upserted_into_an_identity_key(broker, server):
     table = Table(server, "id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n text")
     stream = table.stream(broker, "ON CONFLICT (id) DO UPDATE")

@@ -219,6 +219,12 @@ fn error_queue(of: &DeliveryReading) -> Option<Finding> {
             format!(" The error prefix is not writable: {}", quoted(error)),
             "Fix the error prefix or the bucket's permissions. The records are then moved there.",
         ),
+        None if of.database.as_ref().is_some_and(|database| database.upserts) => (
+            last_error(of),
+            "List the error records and fix the cause. A redrive overwrites newer rows with the \
+             same key. To keep the order, purge the error queue and replay from its oldest \
+             record, if the source still has it.",
+        ),
         None => (
             last_error(of),
             "List the error records, fix the cause, and redrive them; or purge the error queue.",

@@ -84,7 +84,8 @@ function redrive(stream) {
   ask({
     title: `Redrive ${counted(stream.error_queue.records, 'record')}?`, action: 'Redrive', done: 'Redrive started.',
     content: [el('p', {}, `They are sent to ${stream.target} with the current settings, without repeating the processors ` +
-      'that they have passed. Records that fail again become error records again.')],
+      'that they have passed. Records that fail again become error records again.'),
+      stream.database?.upserts && notice('warning', 'They overwrite newer rows with the same key. A replay from the oldest error record keeps the order.')],
     requests: () => [{ method: 'POST', path: `${deliveryPath(stream)}/errors/redrive` }],
   })
 }

@@ -87,6 +87,10 @@ impl LoadOptions {
         let (format, names_mapping) = (RowFormat::of(&rest)?, named.is_some());
         Ok(LoadOptions { format, mapping, names_mapping, conflict, time_unit })
     }
+
+    pub(crate) fn upserts(&self) -> bool {
+        self.conflict.as_ref().is_some_and(|conflict| conflict.updates)
+    }
 }
 
 impl Conflict {

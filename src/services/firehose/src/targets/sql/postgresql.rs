@@ -26,7 +26,7 @@ use crate::isolation::{Blame, Isolation};
 use crate::plan::Id;
 use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
 use crate::processors::Item;
-use crate::retries::Problem;
+use crate::retries::{PAUSE_MAX, Problem};
 use crate::settings::Target;
 use crate::{Destination, Invalid, Plan, Sinks, blocking, error_output};
 
@@ -63,6 +63,8 @@ enum Attempt {
     Rejected(Vec<Rejected>),
     /// Rolled back, because earlier records must be loaded first.
     Behind(DatabaseState),
+    /// Rolled back, because the table accepts no row. The records may be at fault.
+    Refused(Problem),
 }
 
 /// Bad records are set aside before the transaction that moves the positions past them.
@@ -79,6 +81,8 @@ pub(super) async fn deliver(
         *end = Position { arrived_ms, ..Position::of(*origin, epoch) };
     }
     let mut may_have_committed = delivery.plan.is_repeat;
+    // An upsert waits for the end of an outage, since a later redrive would overwrite newer rows.
+    let keeps_order = options.upserts() && delivery.plan.queued.is_empty();
     loop {
         match attempt(delivery, database, options, &items, &ends).await {
             Ok(Attempt::Committed { before, after, ignored }) => {
@@ -107,7 +111,11 @@ pub(super) async fn deliver(
                 }
                 error_output::write(delivery, errors).await;
             }
-            Err(problem) => {
+            Err(problem) if keeps_order => {
+                may_have_committed |= problem.code == COPY_FAILED;
+                delivery.retries.pause(&problem.message, PAUSE_MAX).await;
+            }
+            Ok(Attempt::Refused(problem)) | Err(problem) => {
                 may_have_committed |= problem.code == COPY_FAILED;
                 if let Err(reason) = delivery.retries.failed(ERROR_TYPE, problem).await {
                     return ErrorRecord::all(&items, &reason);
@@ -201,7 +209,7 @@ struct Load<'l> {
 }
 
 impl Load<'_> {
-    /// The inner error is that of a table that accepts no row.
+    /// The inner error concerns the server or the settings.
     async fn run(
         &self,
         items: &[Item],
@@ -255,7 +263,7 @@ impl Load<'_> {
             rejected.extend(invalid);
             let search = self.load_valid(&writer, &records, has_loaded, &mut ignored).await?;
             if let Some(problem) = search.undecided() {
-                return Ok(Err(problem));
+                return Ok(Ok(Attempt::Refused(problem)));
             }
             has_loaded = search.has_accepted;
             for (at, problem) in search.rejected {
