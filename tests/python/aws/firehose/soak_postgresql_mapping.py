@@ -41,7 +41,17 @@ def test_times_are_utc(broker, server):
         (1767261600123456, f"{TEN}.123456"),
         (1767261600123456000, f"{TEN}.123456"),
         (0, "1970-01-01 00:00:00"),
-        (-1.5, "1969-12-31 23:59:58.5"),
+        (-1000000000.5, "1938-04-24 22:13:19.5"),
+        ("2026-01-01 11:00:00 +0100", TEN),
+        ("2026-01-01 11:00:00.000 +01:00", TEN),
+        ("2026-01-01 05:00:00-05", TEN),
+        ("01/Jan/2026:11:00:00 +0100", TEN),
+        ("Thu, 1 Jan 2026 05:00:00 -0500", TEN),
+        ("Thu, 01 Jan 2026 10:00:00 GMT", TEN),
+        ("Thu Jan 1 11:00:00 2026 +0100", TEN),
+        ("January 1, 2026 10:00 AM", TEN),
+        ("2026-01-01T10:00:00Z", TEN),
+        ("9999-12-31T23:59:59+00:00", "9999-12-31 23:59:59"),
         (20260101, "2026-01-01 00:00:00"),
     ]
     table = Table(server, "id serial, a timestamptz, b timestamp, c date, d timestamptz[]")
@@ -52,6 +62,19 @@ def test_times_are_utc(broker, server):
     assert table.rows("a::text, b::text, c::text, d[1]::text", "id") == [
         (f"{utc}+00", utc, utc[:10], f"{utc}+00") for _, utc in times
     ]
+
+
+def test_uncertain_times_are_error_records(broker, server):
+    table = Table(server, "a timestamptz, b timestamp, c date")
+    numbers = [20484, 46053.5, 202601, "31012026", "202601311230", 253402300799, 20260131123000]
+    zones = ["CET", "Europe/Berlin", "-5", "+1", "PM -0500"]
+    records = [{column: it} for it in numbers for column in "abc"]
+    records += [{"b": f"Jan 31 2026 11:30:00 {zone}"} for zone in zones]
+    stream = table.stream(broker)
+    stream.put(*encoded(*records, {"a": f"{TEN} CET", "b": "-infinity"}))
+    stream.wait_for(broker, delivered=1, error_records=len(records))
+    assert table.rows("a::text, b::text") == [("2026-01-01 09:00:00+00", "-infinity")]
+    assert "TIMEFORMAT" in reasons(broker, stream)[0]
 
 
 @pytest.mark.parametrize(

@@ -66,6 +66,16 @@ def test_every_type_arrives(convert, bucket):
     assert errors(bucket, 1, "errors/format-conversion-failed/")[bad]["errorMessage"].startswith("tiny: ")
 
 
+def test_dates_are_not_mistaken_for_unix_times(convert, bucket):
+    good = {"20260131": "2026-01-31", 1769817600: "2026-01-31", "9999-12-31": "9999-12-31"}
+    records = [json.dumps({"day": it, "time": it}).encode() for it in good]
+    bad = [b'{"day": 20484}', b'{"day": "202601311230"}', b'{"time": 20260131123000}']
+    query = convert({"day": "date", "time": "timestamp"}, {"OpenXJsonSerDe": {}}, {}, *records, *bad)
+    rows = query("SELECT day::text, time::text FROM read_parquet(?)")
+    assert rows == [(day, f"{day} 00:00:00") for day in good.values()]
+    assert set(errors(bucket, 3, "errors/format-conversion-failed/")) == set(bad)
+
+
 def test_the_options_of_hive_and_of_the_writer(convert):
     serializer = {"Compression": "GZIP", "WriterVersion": "V2", "EnableDictionaryCompression": True}
     deserializer = {"HiveJsonSerDe": {"TimestampFormats": ["dd.MM.yyyy HH:mm", "millis"]}}

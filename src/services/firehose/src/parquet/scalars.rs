@@ -3,8 +3,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
+use jiff::civil::{Date, date};
 use jiff::fmt::strtime;
-use jiff::tz::Offset;
 
 use super::schema::Scalar;
 
@@ -59,12 +59,13 @@ impl Scalar {
                     "a number within the column's precision",
                 )
             }
-            Scalar::Timestamp => {
-                (timestamp(&text, formats).map(Timestamp::as_nanosecond), "a timestamp")
-            }
+            Scalar::Timestamp => (timestamp(&text, formats), "a timestamp"),
             Scalar::Date => {
-                let day = |time: Timestamp| time.as_nanosecond().div_euclid(NANOSECONDS_PER_DAY);
-                (timestamp(&text, &[]).map(day), "a date")
+                // Avro, Debezium and spreadsheets count days.
+                let may_be_days =
+                    scaled(&text, 0).is_some_and(|(it, _)| (1..10_000_000).contains(&it.abs()));
+                let time = timestamp(&text, &[]).filter(|_| !may_be_days);
+                (time.map(|it| it.div_euclid(NANOSECONDS_PER_DAY)), "a date")
             }
         };
         number.map(Cell::Number).ok_or_else(|| format!("expected {expected}"))
@@ -95,24 +96,32 @@ fn scaled(text: &str, scale: u8) -> Option<(i128, bool)> {
     ))
 }
 
-fn timestamp(text: &str, formats: &[String]) -> Option<Timestamp> {
+/// Nanoseconds since 1970. A [`Timestamp`] cannot hold the common end date 9999-12-31.
+fn timestamp(text: &str, formats: &[String]) -> Option<i128> {
     let epoch = |scale| {
-        let (nanoseconds, _) = scaled(text, scale)?;
-        let second = i64::try_from(nanoseconds.div_euclid(1_000_000_000)).ok()?;
-        Timestamp::new(second, nanoseconds.rem_euclid(1_000_000_000) as i32).ok()
+        let range = Timestamp::MIN.as_nanosecond()..=Timestamp::MAX.as_nanosecond();
+        scaled(text, scale).map(|(it, _)| it).filter(|it| range.contains(it))
     };
     let formatted = |format: &str| {
         let time = strtime::parse(format, text).ok()?;
-        time.offset().unwrap_or(Offset::UTC).to_timestamp(time.to_datetime().ok()?).ok()
+        let local = time.to_datetime().ok()?.duration_since(date(1970, 1, 1).at(0, 0, 0, 0));
+        let offset = time.offset().map_or(0, |offset| i128::from(offset.seconds()));
+        Some(local.as_nanos() - offset * 1_000_000_000)
     };
     if !formats.is_empty() {
         return formats.iter().find_map(|it| if it == MILLIS { epoch(6) } else { formatted(it) });
     }
+    let is_whole = text.bytes().all(|byte| byte.is_ascii_digit());
+    // As a Unix time, a date without separators would be in 1970, or centuries ahead.
+    if is_whole && matches!(text.len(), 8 | 12 | 14) && text[..8].parse::<Date>().is_ok() {
+        return formatted("%Y%m%d");
+    }
     // As in the OpenX deserializer, a whole number of 13 digits or more counts milliseconds.
-    let is_ms = text.len() >= 13 && text.bytes().all(|byte| byte.is_ascii_digit());
-    let defaults = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d"];
+    let is_ms = is_whole && text.len() >= 13;
+    let defaults =
+        ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.fZ", "%Y-%m-%d"];
     epoch(if is_ms { 6 } else { 9 })
-        .or_else(|| text.parse().ok())
+        .or_else(|| text.parse().ok().map(Timestamp::as_nanosecond))
         .or_else(|| defaults.into_iter().find_map(formatted))
 }
 
@@ -147,7 +156,7 @@ mod tests {
 
     #[test]
     fn timestamps_have_the_formats_of_both_deserializers() {
-        let expected = "2017-02-07T15:13:01.25Z".parse().ok();
+        let expected = Some(1_486_480_381_250_000_000);
         for text in [
             "2017-02-07T16:13:01.25+01:00",
             "2017-2-7 15:13:01.25",

@@ -27,10 +27,12 @@ impl Column {
         Column { name: name.to_owned(), ..Column::default() }
     }
 
-    pub(super) fn normalize(&self, text: String) -> String {
+    pub(super) fn normalize(&self, text: String) -> Result<String, String> {
         match self.time {
-            Some(time) => time.normalize(text),
-            None => text,
+            Some(time) => {
+                time.normalize(text).map_err(|why| format!("the value for {} {why}", self.name))
+            }
+            None => Ok(text),
         }
     }
 
@@ -39,14 +41,12 @@ impl Column {
         if self.is_array && value.get().starts_with('[') {
             return self.array(value, DIMENSIONS_MAX).map(Some);
         }
-        Ok(json::text(value)?.map(|text| {
-            let keeps_quotes = self.is_json && !self.is_array && value.get().starts_with('"');
-            if keeps_quotes && !is_serialized(&text) {
-                value.get().to_owned()
-            } else {
-                self.normalize(text)
-            }
-        }))
+        let Some(text) = json::text(value)? else { return Ok(None) };
+        let keeps_quotes = self.is_json && !self.is_array && value.get().starts_with('"');
+        if keeps_quotes && !is_serialized(&text) {
+            return Ok(Some(value.get().to_owned()));
+        }
+        self.normalize(text).map(Some)
     }
 
     fn array(&self, value: &RawValue, dimensions: usize) -> Result<String, String> {
@@ -61,7 +61,7 @@ impl Column {
             "null" => Ok("NULL".to_owned()),
             text if self.is_json => Ok(quoted(text)),
             text if text.starts_with('[') => self.array(element, inner),
-            _ => Ok(quoted(&self.normalize(json::text(element)?.unwrap_or_default()))),
+            _ => Ok(quoted(&self.normalize(json::text(element)?.unwrap_or_default())?)),
         });
         Ok(format!("{{{}}}", elements.collect::<Result<Vec<_>, String>>()?.join(",")))
     }

@@ -109,7 +109,7 @@ impl Table {
                 };
                 let column = self.columns.get(row.len()).ok_or_else(|| self.wrong_count("more"))?;
                 let value = (has_quotes || value != null).then(|| column.normalize(value));
-                row.insert(row.len(), value);
+                row.insert(row.len(), value.transpose()?);
             }
             if row.len() < self.columns.len() {
                 return Err(self.wrong_count("fewer"));

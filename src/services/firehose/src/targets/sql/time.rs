@@ -2,8 +2,25 @@
 
 use jiff::Timestamp;
 use jiff::civil::Date;
+use jiff::fmt::strtime;
 
 const NANOS: i128 = 1_000_000_000;
+
+/// Times with an offset beside ISO 8601: those of Ruby, web server logs, RFC 2822 and Git.
+const OFFSET_FORMATS: [&str; 6] = [
+    "%Y-%m-%d %H:%M:%S%.f %z",
+    "%Y-%m-%d %H:%M:%S%.f %:z",
+    "%d/%b/%Y:%H:%M:%S %z",
+    "%a, %d %b %Y %H:%M:%S %z",
+    "%d %b %Y %H:%M:%S %z",
+    "%a %b %d %H:%M:%S %Y %z",
+];
+
+/// The words that PostgreSQL accepts in a time, and that name no zone other than UTC.
+const UTC_WORDS: &str = "t z ut utc gmt zulu am pm ad bc at on epoch infinity now today tomorrow \
+    yesterday jan january feb february mar march apr april may jun june jul july aug august sep \
+    sept september oct october nov november dec december mon monday tue tues tuesday wed weds \
+    wednesday thu thur thurs thursday fri friday sat saturday sun sunday";
 
 /// Of a Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,28 +40,72 @@ pub(crate) struct TimeColumn {
 
 impl TimeColumn {
     /// Converts a Unix time, or an offset that would be ignored, to UTC.
-    pub(super) fn normalize(self, text: String) -> String {
-        let with_offset = || self.ignores_offset.then(|| text.parse().ok()).flatten();
-        self.unix_time(&text).or_else(with_offset).map_or(text, |time| time.to_string())
+    ///
+    /// # Errors
+    /// What is wrong with a value that might be stored as another time.
+    pub(super) fn normalize(self, text: String) -> Result<String, &'static str> {
+        let time = match billionths(&text) {
+            Some(billionths) => self.unix_time(&text, billionths)?,
+            None if self.ignores_offset => with_offset(text.trim())?,
+            None => None,
+        };
+        Ok(time.map_or(text, |time| time.to_string()))
     }
 
-    fn unix_time(self, text: &str) -> Option<Timestamp> {
-        let billionths = billionths(text)?;
+    /// `None` leaves the number to PostgreSQL.
+    fn unix_time(self, text: &str, billionths: i128) -> Result<Option<Timestamp>, &'static str> {
         let digits = (billionths / NANOS).unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
         let per_second = match (self.unit, digits) {
-            (Some(Unit::Seconds), _) => 1,
-            (Some(Unit::Milliseconds), _) => 1_000,
-            (None, 8) if text.parse::<Date>().is_ok() => return None,
-            (None, ..=10) => 1,
-            (None, 11..=13) => 1_000,
-            // 14 and 17 digits are more likely a date and time without separators.
+            (Some(Unit::Seconds), _) | (None, 9..=10) => 1,
+            (Some(Unit::Milliseconds), _) | (None, 13) => 1_000,
+            (None, _) if billionths == 0 => 1,
+            (None, _) if text.len() == 8 && text.parse::<Date>().is_ok() => return Ok(None),
+            // It could count days, seconds or milliseconds, or be a date without separators.
+            (None, ..=12) => {
+                return Err(
+                    "is a number with an ambiguous unit; send ISO 8601, or add TIMEFORMAT \
+                            'epochsecs' or 'epochmillisecs' to CopyOptions",
+                );
+            }
             (None, 15..=16) => 1_000_000,
             (None, 18..=19) => NANOS,
-            (None, _) => return None,
+            // 14 and 17 digits are more likely a date and time without separators.
+            (None, _) => return Ok(None),
         };
         let nanos = billionths / per_second;
-        Timestamp::new((nanos / NANOS).try_into().ok()?, (nanos % NANOS) as i32).ok()
+        let seconds = i64::try_from(nanos / NANOS).ok();
+        Ok(seconds.and_then(|seconds| Timestamp::new(seconds, (nanos % NANOS) as i32).ok()))
     }
+}
+
+/// `None` if PostgreSQL has no offset to discard.
+fn with_offset(text: &str) -> Result<Option<Timestamp>, &'static str> {
+    if !may_have_offset(text) {
+        return Ok(None);
+    }
+    let formatted = |format: &str| strtime::parse(format, text).ok()?.to_timestamp().ok();
+    let time = text.parse().ok().or_else(|| OFFSET_FORMATS.into_iter().find_map(formatted));
+    time.map(Some).ok_or(
+        "is not a time, or has a zone that a timestamp column would ignore; send ISO 8601, or use \
+         a timestamptz column",
+    )
+}
+
+/// It errs towards true, because PostgreSQL finds a zone at almost any place.
+fn may_have_offset(text: &str) -> bool {
+    let zero = ["+00:00", "+0000", "+00"].into_iter().find_map(|zero| text.strip_suffix(zero));
+    let text = zero.unwrap_or(text);
+    let is_known = |word: &str| UTC_WORDS.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+    // The only hyphens without an offset are the two within a date.
+    let has_sign = |part: &str| match part.rsplit_once('-') {
+        Some((head, _)) => {
+            head.starts_with('-') || head.contains(':') || head.matches('-').count() != 1
+        }
+        None => false,
+    };
+    let mut words = text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
+    !is_known(text.trim_start_matches(['+', '-']))
+        && (text.contains('+') || text.split_whitespace().any(has_sign) || !words.all(is_known))
 }
 
 /// A decimal number times 10⁹. A float would round nanoseconds.
