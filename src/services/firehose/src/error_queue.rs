@@ -9,6 +9,9 @@ use crate::plan::Origin;
 use crate::processors::Stage;
 use crate::{Destination, Invalid, Plan, Record, blocking};
 
+/// Leaves 9 bits of a subsequence for the up to 500 parts of a record.
+const PART_SHIFT: u32 = 23;
+
 /// A delivery stream's error queue, for one delivery.
 pub trait ErrorQueue: Send + Sync {
     /// Whether it had records when the delivery began, apart from those of a redrive.
@@ -107,6 +110,15 @@ impl Plan {
     /// The processing that a record has had before this plan.
     pub(crate) fn stage_at(&self, origin: Origin) -> Stage {
         self.queued_at(origin).map_or(Stage::Raw, |queued| queued.stage)
+    }
+
+    /// A record's identity, which redrives do not change. The parts of a record that only a redrive
+    /// has split are numbered apart from its neighbours.
+    pub(crate) fn identity(&self, origin: Origin) -> Origin {
+        self.queued_at(origin).map_or(origin, |queued| Origin {
+            subsequence: queued.origin.subsequence ^ (origin.subsequence << PART_SHIFT),
+            ..queued.origin
+        })
     }
 
     /// A record's position and sequence number in the source.

@@ -83,7 +83,7 @@ impl ErrorRecord {
     pub(crate) fn to_queued(&self, plan: &Plan) -> QueuedRecord {
         let Reason { error_type, code, ref message, attempts, ended_ms } = *self.reason;
         let (error_type, code, message) = (error_type.into(), code.into(), message.clone());
-        let (origin, sequence_number) = plan.in_source(self.origin);
+        let (origin, sequence_number) = (plan.identity(self.origin), plan.in_source(self.origin).1);
         QueuedRecord {
             failure: Failure { error_type, code, message, attempts, ended_ms },
             stage: self.stage.max(plan.stage_at(self.origin)),

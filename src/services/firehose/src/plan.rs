@@ -129,7 +129,7 @@ pub struct Outcome {
 }
 
 /// Identifies a record after deaggregation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) shard: u32,
     pub(crate) offset: u64,

@@ -9,9 +9,11 @@ from broker import Broker
 
 from .cost import SHAPES, UNTIL_FLUSHED, assert_linear
 from .destinations import Endpoint, errors
-from .objects import NO_BUFFERING, ROLE, settings
+from .objects import ERROR_QUEUE, NO_BUFFERING, ROLE, settings
 from .programs import running_opensearch
-from .streams import DeliveryStream, client
+from .streams import DeliveryStream, client, to_bucket
+from .suite_error_queue import settled
+from .suite_operators import Operator
 
 pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
@@ -86,6 +88,22 @@ def test_a_pipeline_refuses_and_drops_documents(broker, opensearch, bucket, name
     failed = {json.loads(data)["n"]: error["errorMessage"] for data, error in errors(bucket, 30, "").items()}
     assert set(failed) == {n for n in range(50) if n % 5 in (1, 3, 4)}
     assert all(failed[n].endswith(f"no tenant in {n}") for n in range(1, 50, 5))
+
+
+def test_a_replay_skips_redriven_documents(broker, opensearch, bucket, name):
+    types = {"n": {"type": "long"}}
+    opensearch.request("PUT", f"/{name}", {"mappings": {"dynamic": "strict", "properties": types}})
+    stream = to_index(broker, bucket, name, S3Configuration=to_bucket("unused", **ERROR_QUEUE))
+    stream.put(*documents(range(10)))
+    settled(broker, stream, 10, delivered=0)
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 10, redriven=10)
+    opensearch.request("PUT", f"/{name}/_mapping", {"dynamic": True})
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 0, delivered=10)
+    Operator(broker).cli("delivery-streams", "replay", stream.name, "--from", "first")
+    settled(broker, stream, 0, delivered=10, skipped=10)
+    assert opensearch.numbers(name) == list(range(10))
 
 
 def test_a_missing_pipeline_is_retried(broker, opensearch, bucket, name):

@@ -1,8 +1,9 @@
 //! OpenSearch and Elasticsearch, by their bulk API. A document's id follows from its position in the
-//! stream, so a repeat creates nothing new in the same index.
+//! stream, so a repeat, a redrive or a replay creates nothing new in the same index.
 
 pub(crate) mod results;
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::processors::Item;
 use crate::retries::Problem;
 use crate::settings::{Kind, text};
 use crate::time_pattern::us_week;
-use crate::{Invalid, blocking, json};
+use crate::{Invalid, Plan, blocking, json};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const DOCUMENTS_MAX: usize = 5_000;
@@ -154,13 +155,12 @@ pub(crate) async fn deliver(
     items: &[Item],
 ) -> Result<Vec<ErrorRecord>, Invalid> {
     let (url, http) = delivery.sinks.cluster(&search.cluster)?;
-    let stream = Id::default().derive(&delivery.plan.stream_id, []);
     let bytes_max = delivery.settings.buffering.bytes.min(REQUEST_BYTES_MAX);
     let mut errors = Vec::new();
     for items in runs(items, DOCUMENTS_MAX, bytes_max, |item| item.data.len()) {
         let (shared, items) = (Arc::clone(search), items.to_vec());
-        let was_sent = delivery.plan.is_repeat;
-        let (valid, invalid) = blocking(move || documents(&shared, stream, items, was_sent)).await;
+        let plan = Arc::clone(&delivery.plan);
+        let (valid, invalid) = blocking(move || documents(&shared, &plan, items)).await;
         errors.extend(invalid);
         let mut requests = vec![valid];
         while let Some(mut sent) = requests.pop() {
@@ -192,16 +192,17 @@ pub(crate) async fn deliver(
     Ok(errors)
 }
 
-fn documents(
-    search: &Search,
-    stream: Id,
-    items: Vec<Item>,
-    was_sent: bool,
-) -> (Vec<Document>, Vec<ErrorRecord>) {
+fn documents(search: &Search, plan: &Plan, items: Vec<Item>) -> (Vec<Document>, Vec<ErrorRecord>) {
     let (mut documents, mut errors) = (Vec::new(), Vec::new());
+    let (stream, was_sent) = (Id::default().derive(&plan.stream_id, []), plan.is_repeat);
+    let mut redriven = HashSet::new();
     for item in items {
-        let id =
-            search.has_ids.then(|| format!("{:032x}", stream.derive("document", [item.origin]).0));
+        // 0.4.0 has queued the parts of a redriven record with the same origin.
+        let origin = match plan.identity(item.origin) {
+            origin if origin != item.origin && redriven.insert(origin) => origin,
+            _ => item.origin,
+        };
+        let id = search.has_ids.then(|| format!("{:032x}", stream.derive("document", [origin]).0));
         match search.lines(id.as_deref(), &item) {
             Ok(lines) => documents.push(Document { item, id, lines, was_sent }),
             Err(why) => {
