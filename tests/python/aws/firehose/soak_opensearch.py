@@ -106,6 +106,16 @@ def test_a_replay_skips_redriven_documents(broker, opensearch, bucket, name):
     assert opensearch.numbers(name) == list(range(10))
 
 
+def test_a_document_that_a_pipeline_cannot_parse_fails_alone(broker, opensearch, bucket, name):
+    opensearch.request("PUT", f"/_ingest/pipeline/{name}", {"processors": [{"set": {"field": "a", "value": 1}}]})
+    opensearch.request("PUT", f"/{name}", {"settings": {"index.default_pipeline": name}})
+    stream, bad = to_index(broker, bucket, name), b'{"n": 1, "n": 2}'
+    stream.put(*documents(range(20)), bad, *documents(range(20, 50)))
+    stream.wait_for(broker, delivered=50, error_records=1, failed_attempts=0)
+    assert opensearch.numbers(name) == list(range(50))
+    assert set(errors(bucket, 1, "")) == {bad}
+
+
 def test_a_missing_pipeline_is_retried(broker, opensearch, bucket, name):
     opensearch.request("PUT", f"/{name}", {"settings": {"index.default_pipeline": name}})
     stream = to_index(broker, bucket, name)

@@ -126,13 +126,17 @@ pub(crate) fn read_response(
     if bulk.items.len() != ids.len() {
         return Err(Problem::new("OS.InvalidResponse", "the response is not that of the bulk API"));
     }
+    // If an ingest pipeline cannot parse one document, OpenSearch gives that error to all of them.
+    let is_unparsed = |result: &Status| result.error.r#type == "parse_exception";
+    let is_shared = bulk.items.iter().filter(|it| is_unparsed(&it.create)).count() > 1;
     let mut positions: HashMap<&str, usize> =
         ids.iter().enumerate().filter_map(|(at, id)| Some((id.as_deref()?, at))).collect();
     let (mut fates, mut unmatched) = (vec![None; ids.len()], Vec::new());
     for Action { create: result } in &bulk.items {
+        let fate = if is_shared && is_unparsed(result) { Fate::Unknown } else { result.fate() };
         match result.id.as_deref().and_then(|id| positions.remove(id)) {
-            Some(at) => fates[at] = Some(result.fate()),
-            None => unmatched.push(result.fate()),
+            Some(at) => fates[at] = Some(fate),
+            None => unmatched.push(fate),
         }
     }
     let may_be_swapped = unmatched.iter().any(|fate| matches!(fate, Fate::Dropped))
