@@ -146,6 +146,20 @@ def test_a_paused_writer_of_a_shared_stream_is_waited_for(sql: Client, name: str
     assert (query["counts"]["late"], sql.read(name)) == (0, [{"n": 2}] * 4)
 
 
+def test_a_paused_query_reports_what_retention_removes(sql: Client, name: str) -> None:
+    source = sql.create_stream(f"{name}.in", [{"s": "read"}])
+    sql.wait_caught_up(sql.create(name, copy(stream(source), stream(sql.create_stream(name)))))
+    sql.pause(name)
+    sql.publish(source, [{"s": "unread"}] * 3)
+    policy = {"pattern": f"^{source}$", "apply-to": "streams", "definition": {"max-age": "1s"}}
+    sql.api("PUT", f"policies/%2F/{name}", policy)
+    sql.wait(name, lambda query: query["overtaken"] == 3)
+    title = f"Query {name} has missed records"
+    eventually(lambda: title in str(sql.api("GET", "findings")), WAIT_S)
+    sql.resume(name)
+    sql.wait(name, lambda query: (query["overtaken"], query["counts"]["missed"]) == (0, 3))
+
+
 def test_a_query_reads_a_delivery_stream(tmp_path: Path) -> None:
     own = {
         "aws.firehose.s3_endpoint": "http://127.0.0.1:1",

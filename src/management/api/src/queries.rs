@@ -150,6 +150,9 @@ pub struct QueryStatus {
     pub restarts: u64,
     /// Records of all inputs that are not committed, and results that wait for room in a target.
     pub lag: u64,
+    /// While it does not run: unread records that retention has removed, and that become `missed`.
+    #[serde(default)]
+    pub overtaken: u64,
     /// The watermark of the last commit.
     pub watermark_ms: Option<i64>,
     /// Set while one partition holds the watermark far behind the others.

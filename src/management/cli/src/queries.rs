@@ -239,6 +239,7 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     line("worker", cell(&query.worker));
     line("restarts", cell(&query.restarts));
     line("lag", cell(&query.lag));
+    line("overtaken", cell(&query.overtaken));
     line("error", cell(&query.error.as_ref().map(|error| &error.message)));
     line("watermark", cell(&query.watermark_ms.and_then(time_ago)));
     if let Some(stall) = &query.watermark_held_by {

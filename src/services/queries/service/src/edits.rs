@@ -216,7 +216,8 @@ impl Locked<'_> {
         for source in removed {
             let table = &source.input.table;
             if source.binding.is_some() {
-                let unread = term.lag(key, source, &checkpoint).await.filter(|count| *count > 0);
+                let unread = term.unread(key, source, &checkpoint).await;
+                let unread = unread.map(|(lag, _)| lag).filter(|count| *count > 0);
                 backlog.extend(unread.map(|n| format!("unread messages of table `{table}` ({n})")));
             } else if added.iter().any(|new| new.stream == source.stream) {
                 restarted.push(source);

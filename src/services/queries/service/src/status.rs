@@ -87,6 +87,7 @@ impl Term {
                 worker: worker.and_then(|id| board.workers.get(id)).map(|it| it.name.clone()),
                 restarts: live.restarts,
                 lag: at.unsent,
+                overtaken: 0,
                 watermark_ms: at.watermark_ms,
                 watermark_held_by: at.stall.clone().filter(|_| live.is_open).map(convert::stall),
                 last_commit_ms: at.committed_ms,
@@ -103,7 +104,11 @@ impl Term {
         let progress = Progress::of_sql(&self.settings(), key, &status.sql).unwrap_or_default();
         let sources = progress.sources(&self.shared.config, key);
         for source in sources.unwrap_or_default() {
-            let lag = self.lag(key, &source, &checkpoint).await;
+            let (lag, overtaken) = self.unread(key, &source, &checkpoint).await.unzip();
+            // A running query may have read them since its last commit.
+            if !matches!(status.state, QueryState::Running | QueryState::Finished) {
+                status.overtaken = status.overtaken.saturating_add(overtaken.unwrap_or(0));
+            }
             status.lag = status.lag.saturating_add(lag.unwrap_or(0));
             status.inputs.push(QueryInputStatus { input: convert::input(source.input), lag });
         }
@@ -111,19 +116,23 @@ impl Term {
         Some(status)
     }
 
-    pub(crate) async fn lag(
+    /// The records after the checkpoint that the source has, and those that retention has removed.
+    pub(crate) async fn unread(
         &self,
         key: &Key,
         source: &Source,
         checkpoint: &Checkpoint,
-    ) -> Option<u64> {
+    ) -> Option<(u64, u64)> {
         let positions = checkpoint.positions.get(&source.id)?;
         let client = self.client(&key.vhost).await.ok()?;
         let partitions = source.partitions(self, &client, &key.vhost).await.ok()?;
-        let lags = partitions.iter().map(|partition| {
-            let next = positions.get(&partition.id()).copied().unwrap_or(0);
-            partition.held.next.saturating_sub(next.max(partition.held.first))
-        });
-        Some(lags.sum())
+        let (mut lag, mut overtaken) = (0, 0);
+        for partition in &partitions {
+            let first = partition.held.first;
+            let next = positions.get(&partition.id()).copied().unwrap_or(first);
+            lag += partition.held.next.saturating_sub(next.max(first));
+            overtaken += first.saturating_sub(next);
+        }
+        Some((lag, overtaken))
     }
 }

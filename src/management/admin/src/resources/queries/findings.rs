@@ -88,7 +88,8 @@ impl Checks {
                 finding(Kind::QueryMemory, "is near its memory limit", reason, advice)
             }));
             let counts = query.counts_of_term;
-            let missed = trends.missed.observe(counts.missed, MEMORY, now);
+            let missed =
+                trends.missed.observe(counts.missed, MEMORY, now).saturating_add(query.overtaken);
             found.extend((missed > 0).then(|| {
                 let missed = counted(missed, "record");
                 let reason = format!("Retention removed {missed} before the query read them.");
