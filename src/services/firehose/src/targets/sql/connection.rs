@@ -94,7 +94,8 @@ impl Database {
             if !self.is_redshift() {
                 let origin = self.url.origin();
                 on_failure(&format!(
-                    "no response from {origin} for {REPORT_AFTER:?}; check for locks on the table"
+                    "no response from {origin} for {REPORT_AFTER:?}; check for locks on the table, \
+                     and for a proxy that does not support COPY, such as Pgpool-II"
                 ));
             }
             budget.stalled(WORK_TIMEOUT).await;
