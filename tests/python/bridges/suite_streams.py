@@ -114,6 +114,31 @@ def test_deleting_a_bridge_or_changing_its_start_deletes_its_offset(near, name):
     assert near.bodies(f"{name}.out", 2) == [b"2", b"3"]
 
 
+@pytest.mark.parametrize("start", [None, "next"])
+def test_a_mistyped_source_keeps_the_offset_until_the_bridge_is_deleted(near, name, start):
+    def define(stream):
+        near.bridge(name, src_queue=stream, dest_queue=f"{name}.out", **keys)
+        # With a start, it waits for the missing stream. Without, it creates a queue.
+        near.wait(name, *(["refused"] if start and stream != name else ["running", "idle"]))
+
+    def offsets():
+        return near.api("GET", f"streams/%2F/{name}/offsets")
+
+    keys = {"src_consumer_args": {OFFSET: start}} if start else {}
+    near.declare(name, x_queue_type="stream")
+    define(name)
+    append(near, name, [b"before"])
+    assert near.bodies(f"{name}.out", 1) == [b"before"]
+    define(f"{name}-typo")
+    append(near, name, [b"meanwhile"])
+    define(name)
+    assert near.bodies(f"{name}.out", 1) == [b"meanwhile"]
+    define(f"{name}-typo")
+    assert f"bridge.{name}" in str(offsets())
+    delete_bridge(near, name)
+    until(lambda: f"bridge.{name}" not in str(offsets()))
+
+
 @pytest.mark.parametrize(("goal", "count"), [("queue-length", 40), (15, 15)])
 def test_a_bridge_from_a_stream_deletes_itself(near, name, goal, count):
     append(near, name, numbers(50))

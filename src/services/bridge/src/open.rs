@@ -66,9 +66,7 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
 /// `next`, it only ends the subscriptions that are no longer wanted.
 pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Result<(), Failure> {
     let input = &cx.definition.input;
-    if let Input::Local(place, from) = input {
-        local::source::stream::retire(cx, place, from, next).await?;
-    }
+    local::source::own_offsets::retire(cx, next).await?;
     if next.is_some_and(|next| next.binding().is_some() && next.binding() == input.binding()) {
         return Ok(());
     }

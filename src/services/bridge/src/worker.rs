@@ -206,7 +206,7 @@ impl Worker {
         // An invalid import must not cost the messages in the bridge's own queue.
         let Ok(next) = next.transpose() else { return };
         let cleaning = async {
-            if next.as_ref().is_none_or(|next| !next.input.is_sharded()) {
+            if next.is_none() {
                 crate::sharded::checkpoint::remove(&self.shared, &self.key).await?;
             }
             let cx = self.context(old).await?;

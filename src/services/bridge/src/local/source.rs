@@ -2,6 +2,7 @@
 
 mod frontier;
 mod leased;
+pub(crate) mod own_offsets;
 pub(crate) mod retries;
 pub(crate) mod stream;
 

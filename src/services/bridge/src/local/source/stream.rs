@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use isthmus_broker::{Answer, Client, Unrestricted};
+use isthmus_broker::{Answer, Client};
 use isthmus_model::stream::{CONSUMER_NAME, Offset, Start, StreamDescription, StreamOp, offset_of};
 use isthmus_model::{CommandError, Encodings, Note, Outcome, QueueId, Reply, Table, Value};
 
 use super::{LocalSource, convert};
-use crate::context::Context;
-use crate::definition::{Consuming, FilterValues, Input, Place, declares_stream};
+use crate::definition::{Consuming, FilterValues};
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Id, Message, Receipt};
 use crate::stream::{WINDOWS_IN_DOUBT, open_session};
@@ -283,36 +282,6 @@ pub(super) async fn peek(
         if wanted.wants(&message) {
             return Some(message);
         }
-    }
-}
-
-/// Deletes the stored offset, unless the source `next` continues from it. One whose name the
-/// definition gives may be shared, and stays.
-pub(crate) async fn retire(
-    cx: &Context,
-    place: &Place,
-    from: &Consuming,
-    next: Option<&Input>,
-) -> Result<(), CommandError> {
-    let continues = matches!(next, Some(Input::Local(at, next)) if at.vhost == place.vhost
-        && (&next.queue.name, next.offset_name(), next.start())
-            == (&from.queue.name, from.offset_name(), from.start()));
-    if continues || from.offset_name() != from.own_name {
-        return Ok(());
-    }
-    let (vhost, name) = (place.vhost.as_str().into(), &from.queue.name);
-    let found = async {
-        let client = cx.shared.broker.client(vhost, Box::new(Unrestricted)).await?;
-        Ok::<_, CommandError>((client.describe_queue(name).await?, client))
-    };
-    match found.await {
-        Ok((queue, client)) if declares_stream(&queue.arguments) => {
-            let delete = StreamOp::ResetOffset(from.offset_name().into(), None);
-            client.ask_stream(name, delete).await.map(drop)
-        }
-        Err(error) if error.is_temporary() => Err(error),
-        // It is a queue, or it is gone.
-        _ => Ok(()),
     }
 }
 
