@@ -7,6 +7,7 @@ import pytest
 from kinesis_peers import FaultyKinesis, Stream, assert_in_order
 from sites import Site, numbers, until
 from suite_restore import back_up, restore
+from suite_streams import append
 
 HOUR_S = 3600
 
@@ -70,6 +71,50 @@ def test_expiry_after_a_start_time_is_reported_without_a_later_record(near, name
     near.act(name, "resume")
     assert "messages=2" in logged(near, name, "expired before")[0]
     near.wait(name, gaps=1, forwarded=0)
+
+
+def expire(site, stream):
+    policy = {"pattern": f"^{stream}$", "definition": {"max-age": "1s"}}
+    site.api("PUT", f"operator-policies/%2F/{stream}", policy)
+    until(lambda: site.count(stream) == 0)
+    site.api("DELETE", f"operator-policies/%2F/{stream}")
+
+
+def test_the_finding_of_a_gap_survives_a_crash(name, tmp_path):
+    def overtaken():
+        findings = site.api("GET", "findings")["findings"]
+        titles = [each["title"] for each in findings if each["kind"] == "stream_overtaken"]
+        return {title.split()[1] for title in titles if title.startswith("Bridge")}
+
+    sources = {"plain": {"src_queue": "plain"}, "sharded": {"src_super_stream": name}}
+    with Site(tmp_path / "data") as site:
+        stream = Stream(site.aws_url, name, 1)
+        site.declare("plain", x_queue_type="stream")
+        for bridge, keys in sources.items():
+            site.bridge(bridge, dest_queue="out", **keys)
+            site.wait_open(bridge)
+            pause(site, bridge)
+        stream.put([b"0"])
+        append(site, "plain", [b"0"])
+        for each in ("plain", f"{name}-0"):
+            expire(site, each)
+        for bridge in sources:
+            site.act(bridge, "resume")
+            site.wait(bridge, gaps=1)
+            pause(site, bridge)
+        site.kill()
+        site.start()
+        until(overtaken, lambda names: names == set(sources))
+
+
+def test_a_stream_that_overtakes_a_waiting_bridge_counts_a_gap(near, name):
+    append(near, name, numbers(20))
+    keys = {"dest_queue": f"{name}.out", "dest_predeclared": True, "src_prefetch_count": 5}
+    near.bridge(name, src_queue=name, **keys)
+    near.wait(name, "refused", gaps=0)
+    expire(near, name)
+    near.declare(f"{name}.out")
+    near.wait(name, gaps=1)
 
 
 def test_a_shard_that_is_deleted_unread_is_reported(near, name):

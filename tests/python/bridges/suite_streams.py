@@ -90,7 +90,7 @@ def test_filter_values_and_selectors_skip_messages(near, name):
     append_colours(near, name)
     arguments = {"x-stream-filter": ["red", "blue"], "x-stream-match-unfiltered": True}
     near.bridge(name, src_queue=name, dest_queue=f"{name}.out", src_consumer_args=arguments)
-    near.wait(name, forwarded=4, backlog=0)
+    near.wait(name, forwarded=4, backlog=0, gaps=0)
     assert near.bodies(f"{name}.out", 4) == [b"red", b"none", b"blue", b"red"]
 
     near.publish(name, numbers(6), groups=3)

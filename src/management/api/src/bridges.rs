@@ -111,6 +111,9 @@ pub struct BridgeStatus {
     /// Messages per second.
     pub rate: u64,
     pub last_progress_seconds: f64,
+    /// The time since its last gap, also across restarts and failovers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_gap_seconds: Option<f64>,
     /// Messages until the bridge deletes itself.
     pub remaining: Option<u64>,
     pub counts: BridgeCounts,
@@ -175,7 +178,7 @@ pub struct BridgeCounts {
     pub expired: u64,
     /// Messages that lost headers on their way to AWS.
     pub trimmed: u64,
-    /// Reports that a source with shards has, or may have, removed unread records.
+    /// Reports that a local stream or a source with shards has, or may have, removed unread records.
     pub gaps: u64,
     pub requests: u64,
     pub requests_failed: u64,

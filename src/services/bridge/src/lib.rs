@@ -24,6 +24,7 @@ mod expiry;
 mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
+mod gaps;
 mod lanes;
 mod link;
 mod local;

@@ -86,6 +86,8 @@ pub(crate) struct Stats {
     pub(crate) is_yielding: bool,
     /// Only a migration's bridge has one.
     pub(crate) tally: Option<Tally>,
+    /// When it last found that its source had removed unread messages, in Unix milliseconds.
+    pub(crate) last_gap_ms: Option<u64>,
     logged_at: Option<Instant>,
     gap_at: Option<Instant>,
 }
@@ -164,13 +166,19 @@ impl Meter {
             Some(LastError { failure, since_ms, at_ms, count, retry_at: now + pause });
     }
 
+    /// The source has, or may have, removed messages before the bridge read them.
+    pub(crate) fn count_gap(&self) {
+        let mut stats = self.lock();
+        stats.counts.gaps += 1;
+        stats.last_gap_ms = Some(self.env.now_ms());
+    }
+
     /// Counts a gap that keeps growing, once per minute. Returns whether to log it.
     pub(crate) fn count_growing_gap(&self) -> bool {
-        let mut stats = self.lock();
-        let is_due = stats.gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        let is_due = self.lock().gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if is_due {
-            stats.gap_at = Some(Instant::now());
-            stats.counts.gaps += 1;
+            self.lock().gap_at = Some(Instant::now());
+            self.count_gap();
         }
         is_due
     }

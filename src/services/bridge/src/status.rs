@@ -11,10 +11,10 @@ use isthmus_broker::Unrestricted;
 use tokio::time::Instant;
 
 use crate::definition::{Consuming, Definition, Input, declares_stream};
-use crate::local;
 use crate::meter::{Meter, REQUEST_BUCKETS_S, State, Stats};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Bridges;
+use crate::{gaps, local};
 
 const NO_OWNER: &str =
     "imported, or stored by an earlier release; resume it to run it with your permissions";
@@ -124,7 +124,7 @@ impl Bridges {
                         stats.backlog =
                             local::super_stream::backlog(&self.shared, &key, input).await;
                     }
-                    all.push(Self::status(&key, &plan, &meter, &definition, &stats));
+                    all.push(self.status(&key, &plan, &meter, &definition, &stats));
                 }
             }
             all
@@ -136,12 +136,13 @@ impl Bridges {
         let summary = |(key, plan, meter): (Key, Plan, Arc<Meter>)| {
             let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
             let stats = meter.lock().clone();
-            Self::status(&key, &plan, &meter, &definition, &stats)
+            self.status(&key, &plan, &meter, &definition, &stats)
         };
         self.running().into_iter().map(summary).collect()
     }
 
     fn status(
+        &self,
         key: &Key,
         plan: &Plan,
         meter: &Meter,
@@ -170,6 +171,8 @@ impl Bridges {
             offset_name: from.offset_name().to_owned(),
             kind: None,
         });
+        let last_gap_ms = stats.last_gap_ms.or_else(|| gaps::stored_ms(&self.shared, key));
+        let since = |ms| Duration::from_millis(self.shared.env.now_ms().saturating_sub(ms));
         let definition = definition.as_ref().ok();
         BridgeStatus {
             name: key.name.to_string(),
@@ -191,6 +194,7 @@ impl Bridges {
             lag_seconds: stats.lag.map(seconds),
             rate: stats.rate.round() as u64,
             last_progress_seconds: seconds(without_progress),
+            last_gap_seconds: last_gap_ms.map(since).map(seconds),
             remaining: stats.remaining,
             counts: stats.counts.clone(),
             request_seconds: BridgeRequestDurations { sum: seconds(stats.request_time), buckets },

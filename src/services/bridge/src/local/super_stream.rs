@@ -223,7 +223,7 @@ impl Reader {
         if self.since_ms.is_none() && offset > self.next {
             let (stream, messages) = (&*self.shard, offset - self.next);
             (self.next, self.settled_part) = (offset, None);
-            self.feed.cx.meter.lock().counts.gaps += 1;
+            self.feed.cx.meter.count_gap();
             tracing::warn!(
                 stream,
                 messages,

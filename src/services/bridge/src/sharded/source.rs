@@ -20,6 +20,7 @@ use super::{Cursor, Feed, Listing, Retention};
 use crate::context::Context;
 use crate::definition::Output;
 use crate::end::{Failure, LeaseTerms, Received, Source, Work};
+use crate::gaps;
 use crate::message::{Message, Receipt};
 use crate::meter::State;
 use crate::remote::Trust;
@@ -61,7 +62,7 @@ pub(crate) async fn open(
     if !cx.is_test {
         report_deleted(cx, &deleted);
         // Already now, so that the start does not move on while the destination is unreachable.
-        tracker.resting_checkpoint().store(Arc::clone(&cx.shared), cx.key()).await?;
+        store(Arc::clone(cx), tracker.resting_checkpoint()).await?;
     }
     let (mut tasks, list_now, (sender, listings)) =
         (JoinSet::new(), Arc::<Notify>::default(), mpsc::channel(1));
@@ -86,9 +87,15 @@ pub(crate) async fn open(
     }))
 }
 
+/// Stores a gap first, because the checkpoint that passes it leaves no trace of it.
+async fn store(cx: Arc<Context>, checkpoint: Checkpoint) -> Result<(), CommandError> {
+    gaps::save(&cx).await?;
+    checkpoint.store(Arc::clone(&cx.shared), cx.key()).await
+}
+
 fn report_deleted(cx: &Context, shards: &[Arc<str>]) {
     for shard in shards {
-        cx.meter.lock().counts.gaps += 1;
+        cx.meter.count_gap();
         tracing::warn!(
             shard = &**shard,
             "a shard expired or was deleted before the bridge finished it; records may be missing"
@@ -244,7 +251,7 @@ impl ShardedSource {
 
     fn checkpoint(&mut self) -> BoxFuture<'static, Result<Covered, CommandError>> {
         let (checkpoint, covered) = self.tracker.checkpoint();
-        let storing = checkpoint.store(Arc::clone(&self.cx.shared), self.cx.key());
+        let storing = store(Arc::clone(&self.cx), checkpoint);
         Box::pin(async { storing.await.map(|()| covered) })
     }
 }
@@ -351,7 +358,7 @@ impl Source for ShardedSource {
 
     fn close(self: Box<Self>) -> Work<'static> {
         let last = self.is_started.then(|| self.tracker.resting_checkpoint());
-        let storing = last.map(|last| last.store(Arc::clone(&self.cx.shared), self.cx.key()));
+        let storing = last.map(|last| store(Arc::clone(&self.cx), last));
         Box::pin(async {
             let Some(storing) = storing else { return Ok(()) };
             Ok(storing.await?)

@@ -15,6 +15,10 @@ use crate::resources::queues::findings::Roles;
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER: Duration = Duration::from_secs(300);
 
+/// A gap is urgent for an hour, and then a warning for a day: it may end an outage at night.
+const GAP_URGENT_FOR: Duration = Duration::from_secs(3_600);
+const GAP_REPORTED_FOR: Duration = Duration::from_secs(86_400);
+
 /// Throttling is a failure once nothing has passed for this many seconds.
 const THROTTLED_AFTER_S: f64 = 5.0;
 
@@ -59,7 +63,9 @@ impl Checks {
         {
             let name: Name = (bridge.vhost.as_str().into(), bridge.name.as_str().into());
             let mut track = before.remove(&name).unwrap_or_default();
-            if let Some(finding) = track.check(bridge, About::Bridge(name.clone()), now) {
+            let about = About::Bridge(name.clone());
+            let gap = gap(bridge, about.clone());
+            for finding in track.check(bridge, about, now).into_iter().chain(gap) {
                 let kind = bridge.source_queue.as_ref().and_then(|queue| queue.kind);
                 let is_stream = kind == Some(BridgeSourceType::Stream);
                 let about = if is_stream { About::Stream } else { About::Queue };
@@ -134,6 +140,19 @@ impl Track {
         let title = format!("Bridge {name} is falling behind");
         Some(Finding::new(Kind::BridgeFallsBehind, about, title, reason, advice))
     }
+}
+
+fn gap(bridge: &BridgeStatus, about: About) -> Option<Finding> {
+    let age = Duration::try_from_secs_f64(bridge.last_gap_seconds?).ok();
+    let age = age.filter(|age| *age < GAP_REPORTED_FOR)?;
+    let title = format!("Bridge {} has skipped part of its source stream", bridge.name);
+    let reason = format!(
+        "It found a gap {} ago. Any messages in it were removed before they were forwarded.",
+        duration(age)
+    );
+    let advice = "See the log for the gap, and raise the stream's retention.";
+    let finding = Finding::new(Kind::StreamOvertaken, about, title, reason, advice);
+    Some(finding.graded(Severity::Warning, age >= GAP_URGENT_FOR))
 }
 
 fn failure(bridge: &BridgeStatus, about: About) -> Finding {
@@ -315,6 +334,17 @@ mod tests {
                 checks.check(&[bridge], false, start + Duration::from_secs(seconds))
             });
             assert_eq!((last[0].kind, last[0].severity), expected);
+        }
+    }
+
+    #[test]
+    fn a_gap_is_reported_for_a_day() {
+        for (seconds, expected) in
+            [(1.0, Some(Severity::Urgent)), (4e3, Some(Severity::Warning)), (9e4, None)]
+        {
+            let bridge = BridgeStatus { last_gap_seconds: Some(seconds), ..Default::default() };
+            let found = Checks::default().check(&[bridge], false, Instant::now());
+            assert_eq!(found.first().map(|finding| finding.severity), expected);
         }
     }
 

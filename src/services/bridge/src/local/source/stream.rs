@@ -12,6 +12,7 @@ use isthmus_model::{CommandError, Encodings, Note, Outcome, QueueId, Reply, Tabl
 use super::{LocalSource, convert};
 use crate::definition::{Consuming, FilterValues};
 use crate::end::{Failure, Received, Source, Work};
+use crate::gaps;
 use crate::message::{Id, Message, Receipt};
 use crate::stream::{WINDOWS_IN_DOUBT, open_session};
 
@@ -70,6 +71,10 @@ pub(super) struct StreamSource {
     handed: Offset,
     /// Settled messages that would still come again, by offset.
     ahead: BTreeMap<Offset, Id>,
+    /// The offset that is read next, once it is known.
+    expected: Option<Offset>,
+    /// The first offset that was not delivered since the last tick: filtered out, or removed.
+    passed_over: Option<Offset>,
 }
 
 impl StreamSource {
@@ -82,6 +87,8 @@ impl StreamSource {
         let name = (CONSUMER_NAME.to_owned(), Value::String(local.from.offset_name().to_owned()));
         let own = Table(vec![name, local.from.start().to_argument()]);
         local.from.arguments.merge(&own);
+        // Before the consumer moves the stored offset past a gap.
+        let expected = check_stored_offset(&local, stream).await?;
         // Already now, so that `next` does not move on while the destination is unreachable.
         local.start().await?;
         Ok(Box::new(StreamSource {
@@ -96,6 +103,8 @@ impl StreamSource {
             waiting: VecDeque::new(),
             handed: 0,
             ahead: BTreeMap::new(),
+            expected,
+            passed_over: None,
         }))
     }
 
@@ -107,10 +116,19 @@ impl StreamSource {
         self.local.unsettled.values().next().map(|held| offset_of(held.first))
     }
 
+    /// The consumer has reached `offset`.
+    fn reach(&mut self, offset: Offset) {
+        let passed_over = self.expected.filter(|expected| *expected < offset);
+        self.passed_over = self.passed_over.or(passed_over);
+        self.expected = self.expected.max(Some(offset));
+    }
+
     fn take(&mut self, messages: Vec<Message>) {
         let mut settled = Vec::new();
         for mut message in messages {
             let Some(offset) = self.offset(&message.receipt) else { continue };
+            self.reach(offset);
+            self.expected = Some(offset + 1);
             // Otherwise an operator has moved the offset meanwhile.
             if let [first, later @ ..] = &std::mem::take(&mut self.earlier.stopped_at)[..]
                 && *first == offset
@@ -215,8 +233,15 @@ impl Source for StreamSource {
     fn tick(&mut self) -> Work<'_, Option<u64>> {
         Box::pin(async {
             self.local.review().await?;
-            let LocalSource { client, from, unsettled, last_tag, .. } = &self.local;
-            let (stream, stored) = position(client, from).await?;
+            let (stream, stored) = position(&self.local.client, &self.local.from).await?;
+            // In a sparse stream, the message that would reveal a gap may never come.
+            if let Some(stored) = stored {
+                self.reach(stored);
+            }
+            if let Some(offset) = self.passed_over.take().filter(|offset| *offset < stream.first) {
+                report_gap(&self.local, offset).await?;
+            }
+            let LocalSource { from, unsettled, last_tag, .. } = &self.local;
             let is_seeking = matches!(from.start(), Start::Time(_) | Start::Ago(_));
             if stored.is_none() && is_seeking && *last_tag == 0 {
                 return Ok(None);
@@ -240,6 +265,32 @@ impl Source for StreamSource {
             Ok(())
         })
     }
+}
+
+/// Reports a gap if retention has passed the stored offset. Returns where reading continues.
+async fn check_stored_offset(
+    local: &LocalSource,
+    stream: QueueId,
+) -> Result<Option<Offset>, CommandError> {
+    // `QueryOffset` does not tell the offset 0 from none.
+    let status = (local.cx.shared.broker)
+        .inspect(move |leader| leader.dispatcher().stream_status(leader.ledger(), stream));
+    let Some(status) = status.await.ok_or(CommandError::NotLeader)? else { return Ok(None) };
+    let Some(&stored) = status.offsets.get(local.from.offset_name()) else { return Ok(None) };
+    if stored < status.description.first {
+        report_gap(local, stored).await?;
+    }
+    Ok(Some(stored.max(status.description.first)))
+}
+
+async fn report_gap(local: &LocalSource, from_offset: Offset) -> Result<(), CommandError> {
+    local.cx.meter.count_gap();
+    tracing::warn!(
+        stream = local.from.queue.name.as_str(),
+        from_offset,
+        "messages expired before the bridge read them; increase the stream's retention"
+    );
+    gaps::save(&local.cx).await
 }
 
 /// The stream, and the offset that the bridge reads next; `None` for the beginning.
