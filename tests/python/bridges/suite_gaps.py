@@ -5,6 +5,7 @@ import time
 import pytest
 
 from kinesis_peers import FaultyKinesis, Stream, assert_in_order
+from proxies import Link
 from sites import Site, numbers, until
 from suite_restore import back_up, restore
 from suite_streams import append
@@ -71,6 +72,22 @@ def test_expiry_after_a_start_time_is_reported_without_a_later_record(near, name
     near.act(name, "resume")
     assert "messages=2" in logged(near, name, "expired before")[0]
     near.wait(name, gaps=1, forwarded=0)
+
+
+def test_a_relative_start_holds_while_the_source_is_unreachable(far, name, tmp_path):
+    stream = Stream(far.aws_url, name, 1)
+    stream.put([b"0"])
+    # It must be older than the start.
+    time.sleep(1.1)
+    with Site(tmp_path / "data") as site, Link(far.ports["aws"]) as link:
+        keys = stream.end("src", f"http://{link.address.split('@')[1]}")
+        with link.outage():
+            site.bridge(name, dest_queue=name, src_start="LATEST", **keys)
+            site.wait(name, "retrying")
+            stream.put([b"1"])
+            site.kill()
+        site.start()
+        assert site.bodies(name, 1) == [b"1"]
 
 
 def expire(site, stream):

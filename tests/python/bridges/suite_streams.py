@@ -1,5 +1,7 @@
 """Bridges from and to streams. If RABBITMQ_PREFIX names RabbitMQ 4, that is the other broker."""
 
+import time
+
 import pytest
 from pika import BasicProperties
 
@@ -295,6 +297,19 @@ def test_a_remote_stream_is_read_from_its_end_and_can_be_drained(near, other, na
     assert near.bodies(name, 1) == [b"new"]
     near.act(name, "drain")
     assert near.wait(name, "drained")["backlog"] is None
+
+
+def test_a_remote_stream_is_read_from_when_its_bridge_was_created(near, other, name):
+    other.declare(name, x_queue_type="stream")
+    with Link(other.ports["amqp"]) as link:
+        with link.outage():
+            keys = remote("src", "amqp091", f"amqp://{link.address}", name)
+            near.bridge(name, dest_queue=name, **keys)
+            append(other, name, [b"meanwhile"])
+            near.wait(name, "retrying")
+            # A shorter wait counts as connecting.
+            time.sleep(2)
+        assert near.bodies(name, 1) == [b"meanwhile"]
 
 
 @PROTOCOLS

@@ -27,6 +27,8 @@ pub(crate) struct Context {
     pub(crate) name: Arc<str>,
     pub(crate) definition: Definition,
     pub(crate) meter: Arc<Meter>,
+    /// When it got this definition, in Unix milliseconds. For the file's, when this node started it.
+    pub(crate) defined_ms: u64,
     /// The two directions of the link to AWS.
     pub(crate) uplink: Link,
     pub(crate) downlink: Link,
@@ -78,6 +80,7 @@ impl Context {
             vhost,
             name,
             definition,
+            defined_ms: plan.since_ms.unwrap_or(meter.since_ms),
             meter,
             vhost_mark,
             mark,

@@ -19,6 +19,9 @@ use crate::message::{Id, Message, Receipt, hash, text_of};
 /// After a crash, up to this many prefetch windows beyond the last delivery count as redelivered.
 pub(crate) const WINDOWS_IN_DOUBT: u8 = 4;
 
+/// If the first connection comes this late, `next` starts when the bridge was defined.
+const LATE_START_MS: u64 = 2_000;
+
 /// The stored offset at which reading resumes.
 pub(crate) struct Position {
     client: Client,
@@ -100,9 +103,12 @@ impl Position {
             [since_ms] => this.start = Value::Timestamp(i64::from_be_bytes(since_ms)),
             // The end has no known offset until a message comes, so the time stands for it.
             _ if this.start.as_str() == Some("next") => {
-                let now_ms = cx.env().now_ms().cast_signed();
-                this.write(&[now_ms]).await?;
-                (this.start, this.created_at) = (Value::Timestamp(now_ms), Some(Instant::now()));
+                let now_ms = cx.env().now_ms();
+                let is_late = now_ms >= cx.defined_ms + LATE_START_MS;
+                let since_ms = if is_late { cx.defined_ms } else { now_ms }.cast_signed();
+                this.write(&[since_ms]).await?;
+                this.start = Value::Timestamp(since_ms);
+                this.created_at = (!is_late).then(Instant::now);
             }
             _ => {}
         }

@@ -129,8 +129,7 @@ impl Worker {
 
     /// Stores what the next leader needs, every second.
     async fn keep_record(&self, cx: &Context, plan: &Plan) -> Infallible {
-        let since_ms = plan.since_ms.unwrap_or(self.meter.since_ms);
-        let end_ms = cx.definition.lifetime.map(|lifetime| since_ms + lifetime.as_millis() as u64);
+        let end_ms = cx.definition.lifetime.map(|span| cx.defined_ms + span.as_millis() as u64);
         loop {
             sleep(Duration::from_secs(1)).await;
             let is_over = end_ms.is_some_and(|end_ms| cx.env().now_ms() >= end_ms);

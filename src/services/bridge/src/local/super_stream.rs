@@ -77,7 +77,8 @@ pub(crate) async fn backlog(shared: &Shared, key: &Key, input: &Input) -> Option
     let Input::SuperStream(place, from) = input else { return None };
     let client = shared.broker.client(place.vhost.as_str().into(), Box::new(Unrestricted)).await;
     let (listing, _) = list(&client.ok()?, &from.name).await.ok()?;
-    Tracker::new(Checkpoint::load(shared, key, input, &listing), listing.shards).backlog()
+    let stored = Checkpoint::load(shared, key, input, &listing, shared.env.now_ms());
+    Tracker::new(stored, listing.shards).backlog()
 }
 
 /// Makes sure that the super stream `name` routes by partition keys. One that was created through

@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use isthmus_broker::FORMAT_6;
 use isthmus_model::stream::Start;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 use serde::{Deserialize, Serialize};
 
 use super::{Feed, Listing, Position};
+use crate::context::Context;
 use crate::definition::Input;
 use crate::end::Failure;
+use crate::remote::Trust;
 use crate::stored::Key;
 use crate::supervisor::Shared;
 
@@ -40,6 +43,16 @@ pub(crate) struct Checkpoint {
     pub(super) in_doubt: usize,
     /// After a planned stop: the shortened ids of those that certainly were.
     pub(super) settled: Vec<u64>,
+    /// The other fields stay until this source has been listed, because its name may be a typo.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) first_attempt: Option<FirstAttempt>,
+}
+
+/// When a bridge first tried to list a new source. A relative start counts from then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FirstAttempt {
+    source: String,
+    at_ms: u64,
 }
 
 /// How far one shard is settled, without a gap.
@@ -73,23 +86,59 @@ impl Checkpoint {
         serde_json::from_str(table.get(FIELD)?.as_str()?).ok()
     }
 
-    /// Where the bridge `key` continues in the shards of `listing`.
-    pub(crate) fn load(shared: &Shared, key: &Key, input: &Input, listing: &Listing) -> Checkpoint {
+    fn stored(shared: &Shared, key: &Key) -> Option<Checkpoint> {
+        shared.setting(&setting(key)).and_then(|table| Checkpoint::read(&table))
+    }
+
+    fn first_attempt_ms(&self, source: &str) -> Option<u64> {
+        self.first_attempt.as_ref().filter(|it| it.source == source).map(|it| it.at_ms)
+    }
+
+    /// Keeps a relative start from moving on while the source is unreachable.
+    pub(super) async fn record_attempt(cx: &Context, at_ms: u64) -> Result<(), CommandError> {
+        let (input, key) = (&cx.definition.input, cx.key());
+        let (source, stored) =
+            (source_of(input), Checkpoint::stored(&cx.shared, &key).unwrap_or_default());
+        if !matches!(input.sharded_start(), Some(Start::Next | Start::Ago(_)))
+            || stored.source == source
+            || stored.first_attempt_ms(&source).is_some()
+            || cx.shared.broker.format().in_use < FORMAT_6
+        {
+            return Ok(());
+        }
+        let (first_attempt, is_configured) =
+            (Some(FirstAttempt { source, at_ms }), cx.trust == Trust::File);
+        let checkpoint = Checkpoint { is_configured, first_attempt, ..stored };
+        checkpoint.store(Arc::clone(&cx.shared), key).await
+    }
+
+    /// Where the bridge `key` continues in the shards of `listing`, which was requested at `listed_ms`.
+    pub(crate) fn load(
+        shared: &Shared,
+        key: &Key,
+        input: &Input,
+        listing: &Listing,
+        listed_ms: u64,
+    ) -> Checkpoint {
         let (source, generation) = (source_of(input), listing.generation);
-        let stored = shared.setting(&setting(key)).and_then(|table| Checkpoint::read(&table));
+        let stored = Checkpoint::stored(shared, key);
+        let earlier_ms = stored.as_ref().and_then(|stored| stored.first_attempt_ms(&source));
+        let began_ms = earlier_ms.unwrap_or(listed_ms);
         let new = Checkpoint { source, generation, ..Checkpoint::default() };
         let mut checkpoint = match stored.filter(|stored| stored.source == new.source) {
-            Some(stored) if stored.generation == generation => stored,
+            Some(stored) if stored.generation == generation => {
+                Checkpoint { first_attempt: None, ..stored }
+            }
             Some(stored) => {
                 tracing::warn!(
                     "the source stream was deleted and re-created; reading the new stream"
                 );
                 Checkpoint { since_ms: stored.since_ms, ..new }
             }
-            None => new.starting(input.sharded_start(), listing, shared.env.now_ms()),
+            None => new.starting(input.sharded_start(), listing, began_ms, listed_ms),
         };
         if let Some(retention) = listing.retention {
-            let oldest_ms = retention.horizon_ms(shared.env.now_ms()) + START_GRACE_MS;
+            let oldest_ms = retention.horizon_ms(began_ms) + START_GRACE_MS;
             let start_ms =
                 oldest_ms.max(retention.created_ms).max(checkpoint.since_ms.unwrap_or(0));
             checkpoint.watermark_ms.get_or_insert(start_ms);
@@ -151,16 +200,23 @@ impl Checkpoint {
         unfinished.map(|(id, _)| &**id).filter(|id| !listed.contains(id)).map(Arc::from).collect()
     }
 
-    /// Pins a start that is relative to now.
-    fn starting(mut self, start: Option<Start>, listing: &Listing, now_ms: u64) -> Checkpoint {
+    /// Pins a start that is relative to `began_ms`.
+    fn starting(
+        mut self,
+        start: Option<Start>,
+        listing: &Listing,
+        began_ms: u64,
+        listed_ms: u64,
+    ) -> Checkpoint {
         match start {
             Some(Start::Time(ms)) => self.since_ms = Some(ms.try_into().unwrap_or(0)),
-            Some(Start::Ago(ms)) => self.since_ms = Some(now_ms.saturating_sub(ms)),
+            Some(Start::Ago(ms)) => self.since_ms = Some(began_ms.saturating_sub(ms)),
+            Some(Start::Next) if began_ms < listed_ms => self.since_ms = Some(began_ms),
             Some(Start::Next) => {
                 self.pin(listing, |offsets| offsets.end);
                 // Without offsets, the end has no known position until a record comes.
                 if listing.shards.iter().any(|shard| shard.offsets.is_none()) {
-                    self.since_ms = Some(now_ms);
+                    self.since_ms = Some(listed_ms);
                 }
             }
             // So that only what expires from now on is reported as skipped.

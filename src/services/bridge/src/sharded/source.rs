@@ -53,8 +53,12 @@ pub(crate) async fn open(
     feed: Arc<dyn Feed>,
 ) -> Result<Box<dyn Source>, Failure> {
     let listed_ms = cx.env().now_ms();
+    if !cx.is_test {
+        Checkpoint::record_attempt(cx, listed_ms).await?;
+    }
     let listing = feed.list().await?;
-    let mut stored = Checkpoint::load(&cx.shared, &cx.key(), &cx.definition.input, &listing);
+    let mut stored =
+        Checkpoint::load(&cx.shared, &cx.key(), &cx.definition.input, &listing, listed_ms);
     stored.is_configured = cx.trust == Trust::File;
     stored.pin_time(&*feed, &listing, listed_ms).await?;
     let deleted = stored.deleted_shards(&listing);
