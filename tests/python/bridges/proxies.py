@@ -30,6 +30,8 @@ class Link:
         self.is_down = False
         # A connection ends when the client sends these bytes.
         self.fatal: bytes | None = None
+        # From these bytes on, a connection loses what the client sends.
+        self.stalling: bytes | None = None
         # "client", "server", or both.
         self.muted: set[str] = set()
         # Small frames that are lost, one after the other, when the server sends them.
@@ -78,6 +80,8 @@ class Link:
                 if side == "client" and self.fatal and self.fatal in data:
                     source.shutdown(socket.SHUT_RDWR)
                     break
+                if side == "client" and self.stalling and self.stalling in data:
+                    muted = {side}
                 if side not in muted:
                     target.sendall(data)
             target.shutdown(socket.SHUT_WR)

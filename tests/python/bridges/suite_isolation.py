@@ -60,6 +60,18 @@ def test_a_destination_that_fails_every_message_dead_letters_none(near, far, sqs
         near.wait(name, forwarded=12, rejected=0)
 
 
+def test_a_link_that_loses_some_requests_dead_letters_none(near, far, sqs, name):
+    near.fill(name, [b"large", b"after"], headers={"group": "a"})
+    near.publish(name, numbers(3), headers={"group": "b"})
+    with destination("sqs", far, sqs, name) as (link, keys):
+        link.stalling = b"large"
+        near.bridge(name, order="strict", dest_group="${header.group}", aws_timeout=1, **keys)
+        until(lambda: "group 'a' is blocked" in (near.status(name)["reason"] or ""))
+        link.stalling = None
+        near.wait(name, forwarded=5, rejected=0)
+    assert far.bodies(name, 5) == [*numbers(3), b"large", b"after"]
+
+
 def test_no_probe_overtakes_in_a_strict_group(near, far, sqs, name):
     near.fill(name, [b"poison", b"after"], headers={"group": "a"})
     with destination("amqp091", far, sqs, name) as (link, keys):

@@ -209,7 +209,7 @@ impl Client {
                 began,
                 response.as_ref().is_ok_and(|each| each.status().is_success()),
             );
-            let response = response?;
+            let response = response.map_err(|error| Error::of_exchange(api, error))?;
             crate::migration::itself::refuse_response(&self.cx, response.headers())
                 .map_err(Error::in_doubt)?;
             if response.status().is_success() {

@@ -152,6 +152,16 @@ impl Error {
         Error { code: String::new(), failure, is_in_doubt: true, is_final: false }
     }
 
+    /// A request without a response. Only a function can hang because of a message.
+    pub(super) fn of_exchange(api: Api, error: isthmus_outbound::Error) -> Error {
+        match error {
+            isthmus_outbound::Error::TimedOut(_) if api != Api::Lambda => {
+                Error::in_doubt(Failure::from(error).caused_by(Cause::Outage))
+            }
+            error => error.into(),
+        }
+    }
+
     /// A successful response that cannot be read.
     pub(super) fn unreadable() -> Error {
         Error::in_doubt(Failure::temporary("the response is not one of this AWS service"))

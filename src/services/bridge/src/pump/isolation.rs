@@ -10,7 +10,7 @@
 //!    message left to probe with, a few seconds of failures are enough.
 //!
 //! An accepted suspect, or an error that can only be an outage, clears every suspicion. Server
-//! errors and throttling never make a suspect: see [`super::retries`].
+//! errors, throttling and timeouts never make a suspect: see [`super::retries`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

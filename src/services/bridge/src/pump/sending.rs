@@ -21,6 +21,10 @@ use crate::meter::{Part, State};
 /// A message's first failures lower the byte rate if they are throttling.
 const THROTTLES_COUNTED: u32 = 2;
 
+/// A destination drops a bad message's connection at once. One that fails only after this long has
+/// stalled, as on a link that loses large packets.
+const STALL: Duration = Duration::from_secs(10);
+
 pub(super) struct Sent {
     began: Instant,
     destination: Box<dyn Destination>,
@@ -76,7 +80,15 @@ pub(super) async fn send(
 ) -> Done {
     let (began, mut verdicts) = (Instant::now(), vec![Verdict::Unsent; batch.len()]);
     batch.iter_mut().for_each(|message| message.update_ttl(began));
-    let result = destination.send(&batch, &mut verdicts).await;
+    let mut result = destination.send(&batch, &mut verdicts).await;
+    // A function may hang because of a message.
+    if let Err(failure) = &mut result
+        && (failure.state, failure.cause) == (State::Retrying, Cause::Unknown)
+        && cx.definition.destination.function.is_none()
+        && began.elapsed() >= STALL
+    {
+        failure.cause = Cause::Outage;
+    }
     if let Some(transfer) = transfer.filter(|_| verdicts.contains(&Verdict::Accepted)) {
         // With what was left unsent, because that was counted against the window too.
         transfer.finish(pace::request_bytes(&batch), Instant::now());
