@@ -194,15 +194,17 @@ impl Lambda {
 }
 
 /// Only an invalid event or a missing function is final. The operator can fix the rest, such as the
-/// broker's credentials, or it passes, such as an update of the function.
+/// broker's credentials, or it passes, such as an update of the function. An error without a code is a
+/// gateway's, which knows only the event's size.
 fn failure(response: &Response<Bytes>) -> Failure {
     // The error's message is left out: it may quote the request with its session token.
     let (status, code) = (response.status(), lambda_error_code(response));
     let is_final = match status {
-        StatusCode::NOT_FOUND
-        | StatusCode::PAYLOAD_TOO_LARGE
-        | StatusCode::UNSUPPORTED_MEDIA_TYPE => true,
-        StatusCode::BAD_REQUEST => code.as_deref().is_none_or(|code| INVALID_EVENT.contains(&code)),
+        StatusCode::PAYLOAD_TOO_LARGE => true,
+        StatusCode::NOT_FOUND | StatusCode::UNSUPPORTED_MEDIA_TYPE => code.is_some(),
+        StatusCode::BAD_REQUEST => {
+            code.as_deref().is_some_and(|code| INVALID_EVENT.contains(&code))
+        }
         _ => false,
     };
     let code = code.map(|code| format!(" ({code})")).unwrap_or_default();

@@ -83,3 +83,30 @@ def test_an_empty_result_counts_only_if_the_emulator_stays_up(broker):
         bridge.send("a")
         wait_until_delivered(bridge, 1)
         assert (probes, bridge.counts()["requests"]) == ([], 2)
+
+
+@pytest.mark.parametrize(
+    ("page", "status"),
+    [("<html>", 200), ("<html>", 202), ("<html>", 400), ("<html>", 404), ("OK", 200), ("{}", 200)],
+)
+def test_the_page_of_a_gateway_is_retried(tmp_path, page, status):
+    result = ("null", 200, {"x-amzn-RequestId": "1"})
+    responses = [result]
+    with (
+        serving(lambda _: responses[-1]) as url,
+        Broker(tmp_path / "data", {"aws.sns.lambda.endpoint": url}) as broker,
+    ):
+        bridge, subscription = senders = Bridge(broker, url), Subscription(broker, "work")
+        # JSON is suspect only once the endpoint has sent AWS's headers.
+        before = int(page == "{}")
+        for sender in senders * before:
+            sender.send("a")
+            wait_until_delivered(sender, 1)
+        responses.append((page, status))
+        for sender in senders:
+            sender.send("b")
+        eventually(lambda: subscription.has_failed() and bridge.counts()["requests"] > 2, PATIENCE_S)
+        assert [sender.delivered() for sender in senders] == [before, before]
+        responses.append(result)
+        for sender in senders:
+            wait_until_delivered(sender, before + 1)

@@ -7,6 +7,7 @@
 //! | Concurrent invocations | crash it | work |
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode, Uri};
 use tokio::time::sleep;
 
-use super::response::{Outcome, Server, lambda_error_code};
+use super::response::{Outcome, Server, is_page, lambda_error_code};
 use super::{FunctionArn, InvocationType};
 use crate::{Error, transfer_time, within};
 
@@ -67,6 +68,8 @@ pub struct Invocation<'a> {
 pub struct LambdaEndpoint {
     serves: Serves,
     server: Mutex<Option<Server>>,
+    /// Whether a successful response has had AWS's headers.
+    marks_results: AtomicBool,
     turn: Arc<Turn>,
 }
 
@@ -80,7 +83,7 @@ impl LambdaEndpoint {
             turns.insert(url, Arc::downgrade(&turn));
             turn
         });
-        LambdaEndpoint { serves, server: Mutex::new(None), turn }
+        LambdaEndpoint { serves, server: Mutex::new(None), marks_results: false.into(), turn }
     }
 
     /// Whether invocations of `function` run one at a time.
@@ -95,7 +98,8 @@ impl LambdaEndpoint {
     /// Makes one attempt. `send` gets a request whose URI is a path, and a timeout.
     ///
     /// # Errors
-    /// Those of `send`, or if an emulator has not run the function to its end.
+    /// Those of `send`, if a gateway has responded instead, or if an emulator has not run the
+    /// function to its end.
     pub async fn invoke<E, F>(
         &self,
         invocation: &Invocation<'_>,
@@ -112,6 +116,7 @@ impl LambdaEndpoint {
             if server.is_some() {
                 *lock(&self.server) = server;
             }
+            let is_foreign = self.is_foreign(invocation.function, &response, server);
             let outcome = Outcome::of(response);
             // If the server needs another form of the request, the result of this one is unknown.
             if std::mem::take(&mut is_first)
@@ -123,6 +128,12 @@ impl LambdaEndpoint {
             let is_dry_run = invocation.kind == InvocationType::DryRun;
             let unavailable = |why: String| Err(Error::Connect(why).into());
             return match (&outcome, server) {
+                (Outcome::Returned(_) | Outcome::Accepted, _) if is_foreign => {
+                    unavailable(format!(
+                        "the response with status {status} is not Lambda's; check the endpoint and any \
+                     gateway in front of it"
+                    ))
+                }
                 // The emulator passes the empty event to the function.
                 (Outcome::Failed(_), _) if is_dry_run && status == StatusCode::OK => {
                     Ok(Outcome::Accepted)
@@ -149,6 +160,25 @@ impl LambdaEndpoint {
                 _ => Ok(outcome),
             };
         }
+    }
+
+    /// Whether a gateway, or a server that is no Lambda, has reported success.
+    fn is_foreign(
+        &self,
+        function: FunctionArn<'_>,
+        response: &Response<Bytes>,
+        server: Option<Server>,
+    ) -> bool {
+        if !response.status().is_success() {
+            return false;
+        }
+        if let Some(server) = server {
+            self.marks_results.store(server == Server::Lambda, Ordering::Relaxed);
+            return false;
+        }
+        let may_be_emulator = function.name == EMULATOR_NAME || self.is_serial(function);
+        is_page(response, may_be_emulator)
+            || !may_be_emulator && self.marks_results.load(Ordering::Relaxed)
     }
 
     fn server(&self, function: FunctionArn<'_>) -> Option<Server> {

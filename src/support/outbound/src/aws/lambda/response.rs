@@ -131,6 +131,21 @@ impl Outcome {
     }
 }
 
+/// Whether a response without AWS's headers is a gateway's page, and not a function's result.
+pub(super) fn is_page(response: &Response<Bytes>, may_be_emulator: bool) -> bool {
+    let body = response.body().trim_ascii();
+    if body.is_empty() {
+        return false;
+    }
+    if may_be_emulator {
+        // It passes on any bytes that a function returns, but never names itself.
+        let is_html =
+            header(response, "content-type").is_some_and(|it| it.starts_with("text/html"));
+        return (is_html || body.starts_with(b"<")) && response.headers().contains_key("server");
+    }
+    serde_json::from_slice::<IgnoredAny>(body).is_err()
+}
+
 /// The code of Lambda's error, which is in a header or in the body.
 pub fn lambda_error_code(response: &Response<Bytes>) -> Option<String> {
     let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
@@ -172,6 +187,21 @@ mod tests {
             assert!(matches!(outcome(200, SAM, body), Outcome::Failed(_)), "{body}");
             assert!(matches!(outcome(200, AWS, body), Outcome::Returned(_)), "{body}");
             assert!(matches!(outcome(502, AWS, body), Outcome::Refused(_)), "{body}");
+        }
+    }
+
+    #[test]
+    fn only_an_emulator_returns_results_that_are_not_json() {
+        for (name, body, expected) in [
+            ("server", "<html>", [true, true]),
+            ("date", "<html>", [true, false]),
+            ("server", "OK", [true, false]),
+            ("server", r#""<html>""#, [false, false]),
+            ("server", "", [false, false]),
+        ] {
+            let response = Response::builder().header(name, "x").body(Bytes::from(body));
+            let response = response.expect("a response");
+            assert_eq!([false, true].map(|it| is_page(&response, it)), expected, "{name} {body}");
         }
     }
 
