@@ -1,10 +1,13 @@
 """What clients notice of transfers and rolling restarts."""
 
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import boto3
 import pika
 import pytest
+from botocore.config import Config
 
 import rawamqp
 from cluster import STABLE_LEADER, Cluster
@@ -60,6 +63,27 @@ def test_a_transfer_waits_for_an_open_transaction(cluster):
         time.sleep(0.2)
         client.call(1, rawamqp.TX_COMMIT, rawamqp.TX_COMMIT_OK)
         assert receive(transfer.result(), 1) == ([b"result"], 0)
+
+
+def test_a_transfer_ends_long_polls_without_an_error(tmp_path):
+    def poll_twice(node):
+        sqs = boto3.Session("test", "test", region_name="us-east-1").client(
+            "sqs",
+            endpoint_url=f"http://127.0.0.1:{node.ports['aws']}",
+            config=Config(retries={"total_max_attempts": 1}),
+        )
+        url = sqs.create_queue(QueueName="idle")["QueueUrl"]
+        polling.wait(20)
+        return [sqs.receive_message(QueueUrl=url, WaitTimeSeconds=s).get("Messages") for s in (20, 1)]
+
+    settings = STABLE_LEADER | {"listeners.aws": "127.0.0.1:0"}
+    with Cluster(tmp_path, settings) as cluster, ThreadPoolExecutor() as pool:
+        polling = threading.Barrier(4)
+        polls = [pool.submit(poll_twice, node) for node in cluster.nodes.values()]
+        polling.wait(20)
+        time.sleep(1)
+        cluster.transfer(cluster.standby().number)
+        assert [poll.result(15) for poll in polls] == [[None, None]] * 3
 
 
 def test_a_commit_interval_spaces_commits_and_loses_nothing_in_a_transfer(tmp_path):

@@ -207,7 +207,12 @@ async fn take(
         let taking = std::pin::pin!(taking);
         tokio::select! {
             biased;
-            taken = call.while_authorized(account, queue, taking) => taken?,
+            taken = call.while_authorized(account, queue, taking) => match taken {
+                // Some workers stop polling after a 503. The connection closes with the session, so
+                // their next request reaches the new leader.
+                Ok(Err(CommandError::NotLeader)) => Ok(Taken::default()),
+                taken => taken?,
+            },
             // The server stops: the client asks again, somewhere else.
             () = call.connection.closing.clone().requested() => Ok(Taken::default()),
         }
