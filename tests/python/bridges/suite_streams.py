@@ -186,6 +186,16 @@ def test_a_bridge_from_an_exchange_can_buffer_in_a_stream(near, name):
     until(lambda: near.count(f"bridge.{name}") == -1)
 
 
+@pytest.mark.parametrize("arguments", [{}, STREAM], ids=["queue", "stream"])
+def test_a_limit_that_cannot_apply_to_the_buffer_is_reported(near, name, arguments):
+    keys = {"src_exchange": "amq.direct", "src_exchange_key": name, "dest_queue": name}
+    near.bridge(name, src_queue_args=arguments, **keys)
+    assert near.wait(name, "running", "idle")["last_error"] is None
+    near.bridge(name, src_queue_args=arguments | {"x-max-length-bytes": 4 << 30}, **keys)
+    error = until(lambda: near.status(name)["last_error"])
+    assert "x-max-length-bytes has no effect" in error["text"]
+
+
 def test_a_kill_repeats_nothing_between_local_streams(name, tmp_path):
     bodies = numbers(3000)
     with Site(tmp_path / "data") as site:

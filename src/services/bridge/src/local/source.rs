@@ -16,6 +16,7 @@ use isthmus_broker::{
     Answer, Client, Consume, Consumer, ConsumerEnd, Message as Delivered, Receive, User,
     YIELDING_CONSUMER,
 };
+use isthmus_model::internal::BRIDGE_BUFFER;
 use isthmus_model::{
     Action, AttachMode, BindingDef, CommandError, Delivery, Destination, EncodingId, Encodings,
     IdSalt, Outcome, QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span,
@@ -29,10 +30,10 @@ use self::leased::LeasedSource;
 use self::stream::StreamSource;
 use super::{change, ensure_queue, redriven};
 use crate::context::{Context, check_access};
-use crate::definition::{Consuming, Output, Place, declares_stream};
+use crate::definition::{Consuming, Output, Place, Queue, declares_stream};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::expiry::Expiry;
-use crate::message::{Id, Message, Receipt, hash, matches_any};
+use crate::message::{Id, Message, Receipt, hash, matches_any, text_of};
 use crate::supervisor::Shared;
 
 /// Gives a message back without counting a failed delivery.
@@ -84,6 +85,9 @@ pub(crate) async fn open(
         change(&client, TopologyChange::LookUpExchange { name: exchange.as_str().into() }).await?;
     }
     let stream = ensure_queue(cx, &client, &place.vhost, &from.queue).await?;
+    if from.binding.is_some() && !cx.is_test {
+        check_buffer(cx, &client, &from.queue).await?;
+    }
     let mut source = LocalSource::new(cx, cx.user(place)?, client, &place.vhost, from).await?;
     let definition = &cx.definition;
     match (stream, &definition.output) {
@@ -100,6 +104,23 @@ pub(crate) async fn open(
         }
         _ => Ok(Box::new(source)),
     }
+}
+
+/// Warns if the bridge's own queue was created with other arguments, which cannot be changed.
+async fn check_buffer(cx: &Context, client: &Client, queue: &Queue) -> Result<(), CommandError> {
+    let declared = client.describe_queue(&queue.name).await?.arguments;
+    let differs = |(name, value): &&(String, Value)| {
+        name != BRIDGE_BUFFER && declared.get(name).map(text_of) != Some(text_of(value))
+    };
+    if let Some((name, _)) = queue.arguments.0.iter().find(differs) {
+        let text = format!(
+            "src-queue-args: {name} has no effect, because queue '{}' exists with another value; \
+             drain and delete the bridge, and create it again",
+            queue.name
+        );
+        cx.meter.note_error(Failure::refused(text), false, Duration::ZERO);
+    }
+    Ok(())
 }
 
 /// Deletes or unbinds the bridge's own queue, if it has one.
