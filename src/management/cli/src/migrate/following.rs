@@ -43,7 +43,8 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     /// How long a queue must be without consumers at a broker before its messages leave that
-    /// broker; longer than a consumer's restart [default: 30s]
+    /// broker; longer than a consumer's restart, and shorter than any time to live that publishers
+    /// set on messages [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = seconds_in::<u64>(1..=HOLD_SECONDS_MAX))]
     hold: Option<u64>,
     /// Another key for the bridges, such as migration-protocol=amqp091

@@ -8,7 +8,7 @@ use isthmus_api::migrations::following::Attention;
 use isthmus_broker::{Receivers, Topology};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::internal::Internal;
-use isthmus_model::{CommandError, Destination};
+use isthmus_model::{CommandError, Destination, QueueOptions};
 
 use crate::migration::names;
 use crate::migration::subscribers::queues_of;
@@ -24,13 +24,26 @@ pub(super) async fn topology(shared: &Shared) -> Result<Topology, CommandError> 
     copy.await.ok_or(CommandError::NotLeader)
 }
 
-/// The receivers for each of `moves` whose queue exists.
-pub(super) async fn receivers(
+/// A queue, or the durable subscriptions of a client ID.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LocalSource {
+    pub(super) receivers: Receivers,
+    /// Whether it has a TTL, an expiry or a length limit.
+    pub(super) is_limited: bool,
+}
+
+fn is_limited(options: &QueueOptions) -> bool {
+    let QueueOptions { message_ttl_ms, expires_ms, length_max, bytes_max, .. } = options;
+    [message_ttl_ms, expires_ms, length_max, bytes_max].iter().any(|limit| limit.is_some())
+}
+
+/// The state of each of `moves` whose queue exists.
+pub(super) async fn sources(
     shared: &Shared,
     topology: &Topology,
     moves: &BTreeSet<Key>,
     subscriptions: &[OldSubscription],
-) -> Result<BTreeMap<Key, Receivers>, CommandError> {
+) -> Result<BTreeMap<Key, LocalSource>, CommandError> {
     let mut queues = Vec::new();
     for key in moves {
         let names: Vec<Arc<str>> = match key.name.strip_prefix(names::CLIENT) {
@@ -44,19 +57,24 @@ pub(super) async fn receivers(
             queues.extend(topology.queue(&key.vhost, &name).map(|queue| (key, queue.id)));
         }
     }
-    let mut all = BTreeMap::<Key, Receivers>::new();
+    let mut all = BTreeMap::<Key, LocalSource>::new();
     for slice in queues.chunks(SLICE) {
         let ids: Vec<_> = slice.iter().map(|it| it.1).collect();
         let found = shared.broker.inspect(move |leader| {
-            ids.into_iter().map(|id| leader.dispatcher().receivers_of(id)).collect::<Vec<_>>()
+            let dispatcher = leader.dispatcher();
+            let source = |id| {
+                let is_limited = dispatcher.queue_options(id).is_some_and(is_limited);
+                dispatcher.receivers_of(id).map(|receivers| LocalSource { receivers, is_limited })
+            };
+            ids.into_iter().map(source).collect::<Vec<_>>()
         });
         let found = found.await.ok_or(CommandError::NotLeader)?;
         for ((key, _), found) in slice.iter().zip(found) {
             let Some(found) = found else { continue };
             if key.name.starts_with(names::CLIENT) {
-                let sum = all.entry(Key::clone(key)).or_default();
-                sum.consumers += found.consumers;
-                sum.messages += found.messages;
+                let sum = &mut all.entry(Key::clone(key)).or_default().receivers;
+                sum.consumers += found.receivers.consumers;
+                sum.messages += found.receivers.messages;
             } else {
                 all.insert(Key::clone(key), found);
             }

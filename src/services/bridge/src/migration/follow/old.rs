@@ -19,7 +19,11 @@ use crate::supervisor::Shared;
 const OWN_TAGS: [&str; 2] = ["isthmus-move-", "bridge.move."];
 
 const QUEUES: &str = "queues?columns=vhost,name,type,messages,exclusive,auto_delete,arguments,\
-                      message_stats.get,message_stats.get_no_ack,message_stats.get_empty";
+                      effective_policy_definition,message_stats.get,message_stats.get_no_ack,\
+                      message_stats.get_empty";
+
+/// The policy keys by which a queue drops or rejects messages. Its arguments begin with `x-`.
+const LIMITS: [&str; 4] = ["message-ttl", "expires", "max-length", "max-length-bytes"];
 
 /// A queue, or the durable subscriptions of a client ID.
 #[derive(Default)]
@@ -31,6 +35,8 @@ pub(super) struct OldSource {
     pub(super) messages: Option<u64>,
     /// How often it was polled.
     pub(super) polls: u64,
+    /// Whether it has a TTL, an expiry or a length limit.
+    pub(super) is_limited: bool,
     pub(super) attention: BTreeSet<Attention>,
 }
 
@@ -107,7 +113,12 @@ fn of_rabbitmq(queues: &[Json], consumers: &[Json]) -> OldBroker {
             (arguments["x-single-active-consumer"] == true, Attention::SingleActive),
             (queue["type"] == "stream", Attention::Stream),
         ];
+        let has_limit = |key: &&str| {
+            !arguments[format!("x-{key}")].is_null()
+                || !queue["effective_policy_definition"][*key].is_null()
+        };
         let source = OldSource {
+            is_limited: LIMITS.iter().any(has_limit),
             messages: queue["messages"].as_u64(),
             polls,
             attention: attention.into_iter().filter(|it| it.0).map(|it| it.1).collect(),

@@ -74,6 +74,8 @@ struct Seen<'a> {
     found: Option<&'a Move>,
     here: Option<Receivers>,
     old: Option<&'a OldSource>,
+    /// Whether it would drop or reject messages at either broker while they wait.
+    is_limited: bool,
 }
 
 impl Move {
@@ -116,6 +118,7 @@ impl Track {
 
     /// Notes what was seen, and applies the rule.
     fn decide(&mut self, seen: &Seen<'_>, hold: Duration, now: Instant) -> Direction {
+        let hold = if seen.is_limited { Duration::ZERO } else { hold };
         let current = seen.found.map_or(Direction::None, Move::direction);
         if current == Direction::Here {
             self.read_at = Some(now);
@@ -256,14 +259,17 @@ impl Step<'_> {
                 .hold_subscriptions(&migration.vhost, Hold::Followed, subscriptions)
                 .await?;
         }
-        let receivers = local::receivers(shared, &topology, &keys, subscriptions).await?;
+        let sources = local::sources(shared, &topology, &keys, subscriptions).await?;
 
         let (now, hold) = (Instant::now(), Duration::from_secs(migration.hold_seconds));
         tracks.retain(|key, _| keys.contains(key));
         let (mut rows, mut changes) = (Vec::new(), Vec::new());
         for key in &keys {
-            let (found, here) = (moves.get(key), receivers.get(key).copied());
-            let seen = Seen { key, found, here, old: self.old.and_then(|it| it.sources.get(key)) };
+            let (found, here) = (moves.get(key), sources.get(key));
+            let old = self.old.and_then(|it| it.sources.get(key));
+            let is_limited =
+                here.is_some_and(|it| it.is_limited) || old.is_some_and(|it| it.is_limited);
+            let seen = Seen { key, found, here: here.map(|it| it.receivers), old, is_limited };
             let current = found.map_or(Direction::None, Move::direction);
             let track = tracks.entry(key.clone()).or_insert_with(|| Track::new(now, current));
             let ruled = track.decide(&seen, hold, now);
