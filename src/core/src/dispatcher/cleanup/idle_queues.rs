@@ -28,16 +28,19 @@ impl Dispatcher {
         self.topology_editor().delete_in_steps(id);
     }
 
+    /// Whether messages wait in the holding queue of `exchange`.
+    pub fn has_delayed_messages(&self, vhost: &str, exchange: &str) -> bool {
+        let entry = self.catalog.topology().queue(vhost, &holding_queue(exchange)).ok();
+        entry.and_then(|entry| self.queues.get(entry.id)).is_some_and(|holding| {
+            holding.pending > 0 || holding.delays.as_ref().is_some_and(|d| d.count() > 0)
+        })
+    }
+
     /// Whether delayed messages may come through a binding. Those that name the queue create it again.
     fn may_get_delayed_messages(&self, id: QueueId) -> bool {
         let Some(queue) = self.queues.get(id) else { return false };
         let topology = self.catalog.topology();
-        let holds_any = |exchange: &str| {
-            let entry = topology.queue(&queue.vhost, &holding_queue(exchange)).ok();
-            entry.and_then(|entry| self.queues.get(entry.id)).is_some_and(|holding| {
-                holding.pending > 0 || holding.delays.as_ref().is_some_and(|d| d.count() > 0)
-            })
-        };
+        let holds_any = |exchange: &str| self.has_delayed_messages(&queue.vhost, exchange);
         let destination = Destination::Queue(queue.def.name.clone());
         let bindings = topology.bindings_to(&queue.vhost, &destination).into_iter().flatten();
         let sources: BTreeSet<&str> = bindings.map(|binding| &*binding.source).collect();
