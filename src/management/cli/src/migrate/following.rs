@@ -68,7 +68,7 @@ fn announce(preview: &MigrationPreview) -> String {
     format!(
         "{}: virtual hosts: {vhosts}, queues: {queues}, topics: {topics}, bridges: up to {bridges} \
          of {bridges_available}.\n\
-         New durable queues, exchanges and bindings are copied in both directions:\n\
+         New queues, exchanges and bindings are copied in both directions:\n\
          now {} to this broker, and {} to the old broker. Deletions are not copied.",
         printable(&preview.from),
         preview.copies_here,

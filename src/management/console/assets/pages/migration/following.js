@@ -53,7 +53,7 @@ export function startMigration() {
     reword: withoutOptions,
     content: [
       el('p', {}, 'Each queue is forwarded to the broker that has its consumers, so applications can move in any order. ' +
-        'New durable queues, exchanges and bindings are copied in both directions.'),
+        'New queues, exchanges and bindings are copied in both directions.'),
       row(field('URI', from, 'amqp(s):// for RabbitMQ, without a virtual host; tcp:// or ssl:// for ActiveMQ.'),
         field('Management URL', management, 'RabbitMQ’s management API or ActiveMQ’s Jolokia.')),
       row(field('Password', password, 'For the user in the URI.'),

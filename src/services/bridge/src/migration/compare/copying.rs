@@ -2,6 +2,8 @@
 //!
 //! What has been at both brokers is remembered in a persistent session. If one of them lacks it later,
 //! it was deleted there. It is forgotten when both lack it, so that it can be created again.
+//!
+//! Non-durable objects are remembered only until either broker restarts, which removes them too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,14 +119,21 @@ async fn copy(pair: &Pair<'_>, compared: &mut Comparison, earlier: &Failures) {
 }
 
 /// Stores what is at both brokers now, and forgets what is at neither.
-async fn remember(pair: &Pair<'_>, compared: &Comparison) -> Result<(), CommandError> {
+async fn remember(pair: &Pair<'_>, compared: &mut Comparison) -> Result<(), CommandError> {
+    let mut transient = std::mem::take(&mut compared.transient);
+    transient.retain(|id| compared.old.0.contains_key(id) || compared.here.0.contains_key(id));
+    let at_both = compared.old.0.keys().filter(|id| compared.here.0.contains_key(*id));
+    transient.extend(at_both.filter(|id| compared.is_transient(id)).cloned());
+    compared.transient = transient;
+
     let Pair { cx, .. } = pair;
     let (mut shared, client) =
         Fingerprints::open(&cx.shared.broker, &cx.vhost, &pair.session()).await?;
     let (old, here) = (&compared.old.0, &compared.here.0);
     shared.keep_only(old.keys().chain(here.keys()).filter_map(Id::stored_name));
-    for name in old.keys().filter(|id| here.contains_key(*id)).filter_map(Id::stored_name) {
-        shared.set(&name, Some(0));
+    for id in old.keys().filter(|id| here.contains_key(*id)) {
+        let Some(name) = id.stored_name() else { continue };
+        shared.set(&name, (!compared.is_transient(id)).then_some(0));
     }
     match shared.take_changes() {
         notes if notes.is_empty() => Ok(()),
@@ -140,7 +149,7 @@ impl Bridges {
         let mut compared = self.compare(&pair).await?;
         let earlier = std::mem::take(&mut compared.failures);
         copy(&pair, &mut compared, &earlier).await;
-        remember(&pair, &compared).await.map_err(|error| error.to_string())?;
+        remember(&pair, &mut compared).await.map_err(|error| error.to_string())?;
         self.shared.comparisons.store_synced(&pair, compared);
         Ok(())
     }

@@ -80,7 +80,7 @@ fn differing(id: &Id, old: &Object, here: &Object) -> Option<&'static str> {
         (_, Object::Exchange(old), Object::Exchange(here)) => {
             among(&["alternate-exchange", "x-delayed-type"], &old.arguments, &here.arguments)
         }
-        (_, Object::Queue(old), Object::Queue(here)) => {
+        (_, Object::Queue { arguments: old, .. }, Object::Queue { arguments: here, .. }) => {
             let [old_is_stream, is_stream] =
                 [old, here].map(|it| text(it, "x-queue-type") == "stream");
             (old_is_stream != is_stream).then_some("type").or(among(&QUEUE_ARGUMENTS, old, here))

@@ -15,21 +15,26 @@ use crate::local::change;
 /// The exchanges, queues and bindings of `vhost`, which need not exist.
 pub(super) fn inventory(topology: &Topology, vhost: &str) -> Inventory {
     let mut all = Inventory::default();
-    let exchanges = topology.exchanges(vhost).unwrap_or_default();
-    for def in exchanges.into_iter().filter(|def| def.durable && !def.auto_delete) {
-        let kind = if def.delayed { "x-delayed-message" } else { def.kind.name() }.to_owned();
-        let (is_internal, arguments) = (def.internal, def.arguments.clone());
-        all.add_exchange(&def.name, Exchange { kind, is_internal, arguments });
+    for def in topology.exchanges(vhost).unwrap_or_default() {
+        let exchange = Exchange {
+            kind: if def.delayed { "x-delayed-message" } else { def.kind.name() }.to_owned(),
+            is_durable: def.durable,
+            is_auto_delete: def.auto_delete,
+            is_internal: def.internal,
+            arguments: def.arguments.clone(),
+        };
+        all.add_exchange(&def.name, exchange);
     }
     topology.queues(vhost).unwrap_or_default().iter().for_each(|it| all.add_queue(&it.def));
     topology.bindings(vhost).into_iter().flatten().for_each(|it| all.add_binding(it));
+    all.remove_unbound_auto_delete_exchanges();
     all
 }
 
 /// Keeps what ActiveMQ has too: the names of queues.
 pub(super) fn keep_jms_queues(all: &mut Inventory) {
     all.0.retain(|_, object| match object {
-        Object::Queue(arguments) => !declares_stream(&std::mem::take(arguments)),
+        Object::Queue { arguments, .. } => !declares_stream(&std::mem::take(arguments)),
         _ => false,
     });
 }
@@ -67,20 +72,21 @@ pub(super) async fn create(
     is_jms: bool,
 ) -> Result<(), CommandError> {
     let request = match (id, object.clone()) {
-        (Id::Exchange(name), Object::Exchange(Exchange { kind, is_internal, arguments })) => {
-            let (kind, delayed) = declare::exchange_kind(&kind, &arguments)?;
+        (Id::Exchange(name), Object::Exchange(exchange)) => {
+            let (kind, delayed) = declare::exchange_kind(&exchange.kind, &exchange.arguments)?;
             TopologyChange::DeclareExchange(ExchangeDef {
                 name: Arc::clone(name),
                 kind,
                 delayed,
-                durable: true,
-                auto_delete: false,
-                internal: is_internal,
-                arguments,
+                durable: exchange.is_durable,
+                auto_delete: exchange.is_auto_delete,
+                internal: exchange.is_internal,
+                arguments: exchange.arguments,
             })
         }
-        (Id::Queue(name), Object::Queue(arguments)) => {
-            let def = declare::queue(Arc::clone(name), Lifetime::Durable, false, arguments, vhost)?;
+        (Id::Queue(name), Object::Queue { is_durable, arguments }) => {
+            let lifetime = if is_durable { Lifetime::Durable } else { Lifetime::Volatile };
+            let def = declare::queue(Arc::clone(name), lifetime, false, arguments, vhost)?;
             match is_jms {
                 true => TopologyChange::DeclareQueueFor { def, uses: Vec::new() },
                 false => TopologyChange::DeclareQueue(def),

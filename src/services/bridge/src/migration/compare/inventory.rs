@@ -1,6 +1,6 @@
 //! The definitions of a virtual host, in a form that is the same for both brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -131,11 +131,12 @@ impl fmt::Display for Id {
     }
 }
 
-/// A durable exchange.
 #[derive(Clone)]
 pub(super) struct Exchange {
     /// As it is declared, which may be the type of a plugin.
     pub(super) kind: String,
+    pub(super) is_durable: bool,
+    pub(super) is_auto_delete: bool,
     pub(super) is_internal: bool,
     pub(super) arguments: Table,
 }
@@ -143,8 +144,10 @@ pub(super) struct Exchange {
 #[derive(Clone)]
 pub(super) enum Object {
     Exchange(Exchange),
-    /// A durable queue, with its arguments.
-    Queue(Table),
+    Queue {
+        is_durable: bool,
+        arguments: Table,
+    },
     Binding(BindingDef),
     /// The fields of a user, permission or policy, as the management API names them.
     Setting(Table),
@@ -171,11 +174,14 @@ impl Inventory {
 
     pub(super) fn add_queue(&mut self, def: &QueueDef) {
         let expires_ms = def.arguments.get("x-expires").and_then(Value::as_i64);
-        let is_temporary = def.lifetime != Lifetime::Durable
+        let is_temporary = matches!(def.lifetime, Lifetime::Exclusive(_))
             || def.auto_delete
             || expires_ms.is_some_and(|ms| ms < TEMPORARY_BELOW_MS);
         if !is_temporary && !is_internal(&def.name, &def.arguments) && Internal::of(def).is_none() {
-            self.0.insert(Id::Queue(Arc::clone(&def.name)), Object::Queue(def.arguments.clone()));
+            let (is_durable, arguments) =
+                (def.lifetime == Lifetime::Durable, def.arguments.clone());
+            self.0
+                .insert(Id::Queue(Arc::clone(&def.name)), Object::Queue { is_durable, arguments });
         }
     }
 
@@ -188,6 +194,26 @@ impl Inventory {
         };
         if id.parents().iter().all(is_known) && binding.arguments.get(MARK).is_none() {
             self.0.insert(id, Object::Binding(binding.clone()));
+        }
+    }
+
+    /// Call it after adding the bindings. A copy of such an exchange would never be deleted.
+    pub(super) fn remove_unbound_auto_delete_exchanges(&mut self) {
+        let bindings = self.0.keys().filter(|id| matches!(id, Id::Binding(_)));
+        let bound: BTreeSet<Id> = bindings.flat_map(Id::parents).collect();
+        self.0.retain(|id, object| {
+            !matches!(object, Object::Exchange(it) if it.is_auto_delete) || bound.contains(id)
+        });
+    }
+
+    /// Whether a restart of its broker removes it.
+    pub(super) fn is_transient(&self, id: &Id) -> bool {
+        match self.0.get(id) {
+            Some(
+                Object::Exchange(Exchange { is_durable, .. }) | Object::Queue { is_durable, .. },
+            ) => !is_durable,
+            Some(Object::Binding(_)) => id.parents().iter().any(|end| self.is_transient(end)),
+            _ => false,
         }
     }
 

@@ -13,7 +13,7 @@ mod rabbitmq;
 mod report;
 mod retries;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,13 +102,31 @@ impl<'a> Pair<'a> {
 
 /// Both brokers at one moment.
 struct Comparison {
+    began: Instant,
     old: Inventory,
     here: Inventory,
     differences: Vec<Difference>,
     failures: Failures,
+    /// The non-durable objects that have been at both brokers since either has last started.
+    transient: BTreeSet<Id>,
     routes: Routes,
     /// Why users, permissions and policies are left out.
     settings_error: Option<String>,
+}
+
+impl Comparison {
+    fn is_transient(&self, id: &Id) -> bool {
+        self.old.is_transient(id) || self.here.is_transient(id)
+    }
+}
+
+/// What a round of copying leaves of its [`Comparison`].
+#[derive(Clone)]
+struct Synced {
+    began: Instant,
+    drift: Drift,
+    failures: Failures,
+    transient: BTreeSet<Id>,
 }
 
 /// What the status of moves shows of a comparison.
@@ -144,7 +162,7 @@ type Key = (String, String);
 #[derive(Default)]
 pub(crate) struct Comparisons {
     summaries: Mutex<BTreeMap<Key, (Instant, Arc<Summary>)>>,
-    synced: Mutex<BTreeMap<Key, (Instant, Drift, Failures)>>,
+    synced: Mutex<BTreeMap<Key, Synced>>,
 }
 
 impl Comparisons {
@@ -157,7 +175,13 @@ impl Comparisons {
 
     fn store_synced(&self, pair: &Pair<'_>, compared: Comparison) {
         let drift = self.store(pair, Summary::of(pair, &compared)).drift.clone();
-        self.synced.lock().insert(pair.key(), (Instant::now(), drift, compared.failures));
+        let Comparison { began, failures, transient, .. } = compared;
+        self.synced.lock().insert(pair.key(), Synced { began, drift, failures, transient });
+    }
+
+    /// Call it when the term ends, and with it this broker's non-durable objects.
+    pub(super) fn clear(&self) {
+        self.synced.lock().clear();
     }
 
     fn remove(&self, pair: &Pair<'_>) {
@@ -168,7 +192,7 @@ impl Comparisons {
 
 impl Bridges {
     async fn compare(&self, pair: &Pair<'_>) -> Result<Comparison, String> {
-        let Pair { cx, vhost, old_vhost } = *pair;
+        let (Pair { cx, vhost, old_vhost }, began) = (*pair, Instant::now());
         let uri = pair.management().ok_or("the move has no management URL (--management)")?;
         let failed = |problem| format!("the management API at {uri}: {problem}");
         let api = Management::new(&cx.shared, &cx.vhost, uri).map_err(failed)?;
@@ -200,14 +224,27 @@ impl Bridges {
             here.0.retain(|id, _| *id != dead_letters && !id.parents().contains(&dead_letters));
         }
         let shared = Fingerprints::read(&clients, &vhost.into(), &pair.session());
-        let was_at_both = |id: &Id| id.stored_name().is_some_and(|it| shared.get(&it).is_some());
-        let failures =
-            self.shared.comparisons.synced.lock().get(&pair.key()).map(|it| it.2.clone());
+        let synced = self.shared.comparisons.synced.lock().get(&pair.key()).cloned();
+        let (since, failures, mut transient) = synced.map_or_else(
+            || (began, Failures::new(), BTreeSet::new()),
+            |it| (it.began, it.failures, it.transient),
+        );
+        if !transient.is_empty()
+            && !pair.is_activemq()
+            && rabbitmq::uptime(&api).await.map_err(failed)? <= since.elapsed()
+        {
+            transient.clear();
+        }
+        let was_at_both = |id: &Id| {
+            transient.contains(id) || id.stored_name().is_some_and(|it| shared.get(&it).is_some())
+        };
         Ok(Comparison {
+            began,
             differences: differences::between(&old, &here, was_at_both),
             old,
             here,
-            failures: failures.unwrap_or_default(),
+            failures,
+            transient,
             routes,
             settings_error: settings.and_then(Result::err).map(|problem| {
                 format!("users, permissions and policies, which need an administrator: {problem}")
@@ -240,8 +277,8 @@ impl Bridges {
     /// The drift that the copying of a running migration has left. It asks no other broker.
     pub fn drift(&self) -> Vec<Drift> {
         let mut all = self.shared.comparisons.synced.lock();
-        all.retain(|_, (at, ..)| at.elapsed() < SYNCED_FOR);
-        all.values().map(|(_, drift, _)| drift.clone()).collect()
+        all.retain(|_, it| it.began.elapsed() < SYNCED_FOR);
+        all.values().map(|it| it.drift.clone()).collect()
     }
 
     /// Why RabbitMQ would still route messages to `queue` that do not reach it here.

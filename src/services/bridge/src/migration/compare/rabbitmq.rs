@@ -1,5 +1,7 @@
 //! Reads RabbitMQ's definitions from its management API, and creates them over AMQP.
 
+use std::time::Duration;
+
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_model::binding::FILTER_ARGUMENTS;
@@ -13,8 +15,9 @@ use crate::end::Failure;
 use crate::migration::survey::Management;
 use crate::migration::survey::rabbitmq::list;
 
-/// Bits of `exchange.declare` and `queue.declare`.
+/// Bits of `exchange.declare`. `queue.declare` shares the first.
 const DURABLE: u8 = 2;
+const AUTO_DELETE: u8 = 4;
 const INTERNAL: u8 = 8;
 
 const QUEUE_COLUMNS: &str = "name,type,durable,exclusive,auto_delete,arguments,messages,consumers,\
@@ -65,23 +68,37 @@ pub(super) async fn read(api: &Management<'_>, vhost: &str) -> Result<Listed, St
 
 pub(super) fn inventory(listed: &Listed) -> Inventory {
     let mut all = Inventory::default();
-    let is_lasting =
-        |it: &&Json| it["durable"] == true && it["auto_delete"] != true && it["exclusive"] != true;
-    for each in listed.exchanges.iter().filter(is_lasting) {
-        let (kind, arguments) = (text(each, "type").to_owned(), table(&each["arguments"]));
-        let exchange = Exchange { kind, is_internal: each["internal"] == true, arguments };
+    for each in &listed.exchanges {
+        let exchange = Exchange {
+            kind: text(each, "type").to_owned(),
+            is_durable: each["durable"] == true,
+            is_auto_delete: each["auto_delete"] == true,
+            is_internal: each["internal"] == true,
+            arguments: table(&each["arguments"]),
+        };
         all.add_exchange(text(each, "name"), exchange);
     }
-    for each in listed.queues.iter().filter(is_lasting) {
+    for each in
+        listed.queues.iter().filter(|it| it["auto_delete"] != true && it["exclusive"] != true)
+    {
         let (kind, mut arguments) = (text(each, "type"), table(&each["arguments"]));
         // A queue with its virtual host's default type may lack the argument.
         if matches!(kind, "quorum" | "stream") && arguments.get("x-queue-type").is_none() {
             arguments.0.push(("x-queue-type".to_owned(), Value::String(kind.to_owned())));
         }
-        all.add_queue(&durable_queue(text(each, "name"), arguments));
+        let lifetime = if each["durable"] == true { Lifetime::Durable } else { Lifetime::Volatile };
+        all.add_queue(&QueueDef { lifetime, ..durable_queue(text(each, "name"), arguments) });
     }
     listed.bindings.iter().filter_map(binding).for_each(|it| all.add_binding(&it));
+    all.remove_unbound_auto_delete_exchanges();
     all
+}
+
+/// The time for which all its nodes have been running; zero while one is down or starting.
+pub(super) async fn uptime(api: &Management<'_>) -> Result<Duration, String> {
+    let nodes = list(api, "nodes?columns=running,uptime").await?;
+    let uptime_ms = |node: &Json| node["uptime"].as_u64().filter(|_| node["running"] == true);
+    Ok(Duration::from_millis(nodes.iter().map(uptime_ms).min().flatten().unwrap_or(0)))
 }
 
 /// A queue of an old broker, whose arguments are not interpreted.
@@ -121,16 +138,22 @@ pub(super) async fn create(
     connection: &mut Connection,
     (id, object): (&Id, &Object),
 ) -> Result<(), Failure> {
+    let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
     let (method, arguments) = match (id, object) {
-        (Id::Exchange(name), Object::Exchange(Exchange { kind, is_internal, arguments })) => {
-            let bits = Bits(if *is_internal { DURABLE | INTERNAL } else { DURABLE });
+        (Id::Exchange(name), Object::Exchange(it @ Exchange { kind, arguments, .. })) => {
+            let bits = Bits(
+                bit(DURABLE, it.is_durable)
+                    | bit(AUTO_DELETE, it.is_auto_delete)
+                    | bit(INTERNAL, it.is_internal),
+            );
             (
                 method::EXCHANGE_DECLARE,
                 vec![TICKET, Name(name), Name(kind), bits, Fields(arguments)],
             )
         }
-        (Id::Queue(name), Object::Queue(arguments)) => {
-            (method::DECLARE, vec![TICKET, Name(name), Bits(DURABLE), Fields(arguments)])
+        (Id::Queue(name), Object::Queue { is_durable, arguments }) => {
+            let bits = Bits(bit(DURABLE, *is_durable));
+            (method::DECLARE, vec![TICKET, Name(name), bits, Fields(arguments)])
         }
         (_, Object::Binding(BindingDef { source, destination, routing_key, arguments })) => {
             if FILTER_ARGUMENTS.iter().any(|name| arguments.get(name).is_some()) {

@@ -42,6 +42,8 @@ impl Comparison {
             (_, How::OnlyAt(Side::Here)) => {
                 (!id.user().is_some_and(is_administrator)).then_some(false)
             }
+            // Applications declare these again whenever they connect.
+            (_, How::OnlyAt(_) | How::DeletedAt(_)) if self.is_transient(id) => Some(has_failed),
             // Clients create JMS queues by using them, but a virtual topic fills only existing ones.
             (Id::Queue(name), _) if pair.is_activemq() && virtual_topic(name).is_none() => {
                 (has_failed || matches!(how, How::DeletedAt(_))).then_some(false)

@@ -275,6 +275,7 @@ impl LeaderService for Follower {
     fn step_down(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.0.following.tracks.lock().await.clear();
+            self.0.shared.comparisons.clear();
             *self.0.following.view.lock() = View::default();
         })
     }
