@@ -164,7 +164,8 @@ impl Attention {
             }
             Attention::Stream => {
                 "it is a stream, which is only copied to this broker; move its consumers before \
-                 its publishers"
+                 its publishers, and first copy their stored offsets with `isthmus migrate move \
+                 --stream-consumer`"
             }
         }
     }

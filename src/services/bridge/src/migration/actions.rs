@@ -14,7 +14,7 @@ use serde_json::{Map, Value as Json};
 use super::{Kind, Leg, Move, bridge_name, names, tally, topics};
 use crate::context::Context;
 use crate::definition::openwire::MESSAGE_IDS;
-use crate::definition::{Definition, Output};
+use crate::definition::{Definition, Input, Output};
 use crate::local::destination::end_session;
 use crate::local::ensure_queue;
 use crate::manage::Action;
@@ -81,6 +81,15 @@ async fn wait_for(leg: &Leg, is_reached: impl Fn(State) -> bool) -> Result<(), C
         let name = &leg.key.name;
         CommandError::Precondition(format!("bridge '{name}' is slow to react; try again"))
     })
+}
+
+/// Whether both read from the same virtual host. The default one can be written in two ways.
+fn is_same_rabbitmq(one: &Definition, other: &Definition) -> bool {
+    let place = |definition: &Definition| match &definition.input {
+        Input::Amqp091(uris, _) => uris.first().map(|uri| (uri.origin(), uri.vhost().to_owned())),
+        _ => None,
+    };
+    place(one).is_some() && place(one) == place(other)
 }
 
 pub(super) fn value(keys: Map<String, Json>) -> Value {
@@ -300,6 +309,7 @@ impl Acting<'_> {
             .filter(|it| it.forward.is_running() || it.is_prepared() && it.rollback().is_some())
             .map(|it| &it.forward)
             && let Some(old) = definition.shown("src-uri").filter(|old| Some(*old) != source)
+            && !is_same_rabbitmq(definition, new)
         {
             let text = format!("it is being moved from {old}; finish or pause that move first");
             return Err(CommandError::Precondition(text));

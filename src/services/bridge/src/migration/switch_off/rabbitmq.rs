@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::{Check, Moves, Report, counted};
 use crate::definition::Uri;
 use crate::migration::survey::{Management, rabbitmq};
-use crate::migration::{Kind, Move};
+use crate::migration::{Kind, Leg, Move};
 use crate::supervisor::Shared;
 
 const LISTED_WITHIN: Duration = Duration::from_secs(12);
@@ -52,6 +52,24 @@ fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
             report.block(Check::Subscriptions, text);
         }
         (kind, Some(messages)) => report.backlog(&shown, messages, kind.is_some()),
+    }
+}
+
+/// Stream clients can store offsets at RabbitMQ, whose API does not list them. Only an operator
+/// knows their names, so a stream that none has moved needs a decision.
+fn check_offsets(each: &Move, report: &mut Report) {
+    let Leg { key, definition, meter, .. } = &each.forward;
+    let reading = definition.migration.as_ref().and_then(|it| it.reading.as_ref());
+    if each.kind() != Kind::Stream || reading.is_some_and(|it| !it.consumers.is_empty()) {
+        return;
+    }
+    let text = format!("the stored offsets of stream '{}' in vhost '{}'", each.name, key.vhost);
+    if meter.lock().is_followed {
+        let advice = "copy them with `isthmus migrate move NAME --stream-consumer CONSUMER --from \
+                      URI --management URL`, or leave them behind with `isthmus migrate move NAME`";
+        report.unknown(Check::Subscriptions, format!("{text}; {advice}"));
+    } else {
+        report.unreported(Check::Subscriptions, format!("{text}, which are not copied"));
     }
 }
 
@@ -123,8 +141,16 @@ pub(super) async fn check(
     for exchange in exchanges.iter().filter(|it| it["type"] == "x-delayed-message") {
         check_delayed(exchange, report);
     }
-    let mut listeners = overview["listeners"].as_array().into_iter().flatten();
-    if listeners.any(|it| it["protocol"].as_str().is_some_and(|name| name.contains("mqtt"))) {
+    let serves = |protocol: &str| {
+        let mut listeners = overview["listeners"].as_array().into_iter().flatten();
+        listeners.any(|it| it["protocol"].as_str().is_some_and(|name| name.contains(protocol)))
+    };
+    if serves("stream") {
+        for each in &moves.current {
+            check_offsets(each, report);
+        }
+    }
+    if serves("mqtt") {
         report.unreported(Check::Retained, "RabbitMQ's MQTT plugin does not report them");
     }
     report.unreported(
