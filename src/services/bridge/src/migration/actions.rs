@@ -11,7 +11,7 @@ use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
-use super::{Kind, Leg, Move, bridge_name, names, tally, topics};
+use super::{Kind, Leg, Move, bridge_name, names, subscribers, tally, topics};
 use crate::context::Context;
 use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::{Definition, Input, Output};
@@ -217,6 +217,16 @@ impl Acting<'_> {
     ) -> Result<(), CommandError> {
         self.check_other_move(name, true)?;
         let runs = self.validate(name, &keys)?.input.subscribes();
+        self.define_prepared(name, keys, runs).await
+    }
+
+    /// Prepares a move whose `keys` are valid. Its bridge forward `runs` for a topic.
+    async fn define_prepared(
+        &self,
+        name: &str,
+        keys: Map<String, Json>,
+        runs: bool,
+    ) -> Result<(), CommandError> {
         self.act(&bridge_name(name, false), Action::Prepare { value: value(keys), runs }).await?;
         let gone =
             || CommandError::Precondition("the move has changed meanwhile; try again".into());
@@ -243,10 +253,11 @@ impl Acting<'_> {
         keys: Map<String, Json>,
     ) -> Result<(), CommandError> {
         let exists = self.find(name).is_some();
+        self.validate_as(name, &keys, true)?;
         if !exists && name.starts_with(names::TOPIC) {
-            return self.prepare(name, keys).await;
+            self.check_other_move(name, true)?;
+            return self.define_prepared(name, keys, true).await;
         }
-        self.validate(name, &keys)?;
         let value = value(keys);
         let action =
             if exists { Action::Define(value) } else { Action::Prepare { value, runs: false } };
@@ -290,10 +301,20 @@ impl Acting<'_> {
         name: &str,
         keys: &Map<String, Json>,
     ) -> Result<Definition, CommandError> {
+        self.validate_as(name, keys, false)
+    }
+
+    /// A move that `is_followed` may cover other such moves, which the follower then deletes.
+    fn validate_as(
+        &self,
+        name: &str,
+        keys: &Map<String, Json>,
+        is_followed: bool,
+    ) -> Result<Definition, CommandError> {
         let bridge = bridge_name(name, false);
         let new = self.bridges.shared.config.read(self.vhost, &bridge, &value(keys.clone()));
         let new = new.map_err(CommandError::Invalid)?;
-        self.check_conflicts(name, &new, self.find(name).as_ref())?;
+        self.check_conflicts(name, &new, self.find(name).as_ref(), is_followed)?;
         Ok(new)
     }
 
@@ -302,6 +323,7 @@ impl Acting<'_> {
         name: &str,
         new: &Definition,
         found: Option<&Move>,
+        is_followed: bool,
     ) -> Result<(), CommandError> {
         let source = new.shown("src-uri");
         // A second old broker with a queue of the same name must not silently replace the first.
@@ -316,8 +338,14 @@ impl Acting<'_> {
         }
         // A move of a topic publishes here, which also fills the queues that other moves fill.
         let keys = topics::of(&new.input);
+        let is_replaced = |other: &Move| {
+            is_followed
+                && other.forward.meter.lock().is_followed
+                && subscribers::replaces(new, &other.forward.definition)
+        };
         let repeats = |other: &Move| {
             other.name != name
+                && !is_replaced(other)
                 && other.forward.definition.shown("src-uri") == source
                 && (new.input.subscribes() || other.kind() == Kind::Topic)
                 && !self.bridges.may_overlap(new, &other.forward.definition)
@@ -414,6 +442,16 @@ impl Acting<'_> {
             }
         }
         self.bridges.remember_finished(found, is_forced).await?;
+        self.delete(found).await
+    }
+
+    /// Deletes a move that the follower no longer needs.
+    pub(super) async fn retire(&self, found: &Move) -> Result<(), CommandError> {
+        // Moved queues may depend on what it has just taken.
+        if let Some(back) = found.back.as_ref().filter(|_| found.kind() == Kind::Topic) {
+            self.act(&back.key.name, Action::Drain).await?;
+            wait_for(back, |state| state == State::Drained).await?;
+        }
         self.delete(found).await
     }
 

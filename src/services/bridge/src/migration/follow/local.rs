@@ -108,3 +108,17 @@ pub(super) fn subscribed_topics(topology: &Topology, vhost: &str) -> BTreeSet<St
     }
     topics
 }
+
+/// The binding keys by which clients of any protocol receive from topics.
+pub(super) fn bound_topics(topology: &Topology, vhost: &str) -> BTreeSet<String> {
+    let is_bridge = |name: &str| {
+        topology
+            .queue(vhost, name)
+            .is_ok_and(|it| Internal::guess(&it.def) == Some(Internal::Bridge))
+    };
+    let bindings = topology.bindings_from(vhost, TOPIC_EXCHANGE).into_iter().flatten();
+    bindings
+        .filter(|it| !matches!(&it.destination, Destination::Queue(name) if is_bridge(name)))
+        .map(|it| it.routing_key.to_string())
+        .collect()
+}

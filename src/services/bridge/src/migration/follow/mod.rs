@@ -10,6 +10,7 @@ mod rule;
 mod start;
 mod step;
 mod stored;
+mod topics;
 
 use std::sync::Arc;
 use std::time::Duration;

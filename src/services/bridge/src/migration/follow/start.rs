@@ -111,7 +111,7 @@ impl Bridges {
             is_draining: false,
             redefines: false,
         };
-        let topics = step.topics(&topology, &moves).len();
+        let topics = step.topics(&topology, &moves).wanted.len();
         let clients = old.sources.keys().filter(|it| it.name.starts_with(names::CLIENT)).count();
         let streams = old.sources.values().filter(|it| it.attention.contains(&Attention::Stream));
         let needed = 2 * (old.sources.len() + topics) - clients - streams.count();

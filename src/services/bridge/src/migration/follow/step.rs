@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use isthmus_api::migrations::following::{Attention, FollowDirection as Direction, FollowedQueue};
 use isthmus_broker::{Client, Receivers, Topology, User};
-use isthmus_contract::jms::binding_key;
 use isthmus_model::CommandError;
 use tokio::time::Instant;
 
@@ -15,9 +14,10 @@ use super::local;
 use super::old::{OldBroker, OldSource};
 use super::rule::{self, Presence};
 use super::stored::Migration;
+use super::topics::Topics;
 use crate::migration::actions::Acting;
-use crate::migration::subscribers::Hold;
-use crate::migration::{Kind, Move, names, topics};
+use crate::migration::subscribers::{Hold, relay};
+use crate::migration::{Kind, Move, names};
 use crate::stored::{Key, Owner};
 use crate::supervisor::Bridges;
 
@@ -41,6 +41,10 @@ pub(super) struct Track {
     polls: Option<(u64, Option<Instant>)>,
     /// When its move last read from the old broker.
     read_at: Option<Instant>,
+    /// When a topic last had a subscriber, or may have had one.
+    subscribed_at: Instant,
+    /// Since when a topic's move has been forwarding in both directions.
+    forwards_since: Option<Instant>,
     /// The last attempt, if it has failed.
     failed: Option<(Change, Instant, String)>,
 }
@@ -51,7 +55,9 @@ pub(super) type Tracks = BTreeMap<Key, Track>;
 enum Change {
     Define,
     Turn(Direction),
-    /// Its queue is gone at both brokers.
+    /// A wildcard's move begins to forward to the old broker, in place of those that it covers.
+    TakeOver,
+    /// Its queue is gone at both brokers, or its topic no longer needs it.
     Delete,
 }
 
@@ -106,6 +112,8 @@ impl Track {
             old: Presence::new(now, current == Direction::Here),
             polls: None,
             read_at: None,
+            subscribed_at: now,
+            forwards_since: None,
             failed: None,
         }
     }
@@ -141,18 +149,30 @@ impl Track {
 }
 
 impl Step<'_> {
-    /// The names of the moves that topics need. A wildcard's move serves the topics that it covers.
-    pub(super) fn topics(&self, topology: &Topology, moves: &BTreeMap<Key, Move>) -> Vec<String> {
-        let Some(old) = self.old.filter(|_| self.migration.is_activemq) else { return Vec::new() };
-        let mut all = local::subscribed_topics(topology, &self.migration.vhost);
-        all.extend(old.topics.iter().cloned());
-        let moved = moves.keys().filter_map(|key| key.name.strip_prefix(names::TOPIC));
-        let keys: Vec<_> = all.iter().map(String::as_str).chain(moved).map(binding_key).collect();
-        let wildcards: Vec<_> = keys.iter().filter(|key| key.contains(['*', '#'])).collect();
-        let is_covered =
-            |key: &str| wildcards.iter().any(|wide| ***wide != *key && topics::covers(wide, key));
-        let widest = all.iter().filter(|name| !is_covered(&binding_key(name)));
-        widest.map(|name| format!("{}{name}", names::TOPIC)).collect()
+    pub(super) fn topics(&self, topology: &Topology, moves: &BTreeMap<Key, Move>) -> Topics {
+        let old = self.old.filter(|_| self.migration.is_activemq);
+        old.map(|old| Topics::new(topology, &self.migration.vhost, &old.topics, moves))
+            .unwrap_or_default()
+    }
+
+    /// What to do about the existing move of a topic.
+    fn change_of_topic(&self, found: &Move, topics: &Topics, tracks: &Tracks) -> Option<Change> {
+        let track = tracks.get(&found.id()).filter(|_| self.old.is_some())?;
+        let replacements = topics.replacements(&found.name);
+        if !replacements.is_empty() {
+            let mut since = replacements.iter().filter_map(|it| tracks.get(*it)?.forwards_since);
+            return since.any(|time| found.has_passed(time)).then_some(Change::Delete);
+        }
+        if track.subscribed_at.elapsed() > Duration::from_secs(self.migration.hold_seconds) {
+            Some(Change::Delete)
+        } else if self.redefines {
+            Some(Change::Define)
+        } else if found.direction() != Direction::Both {
+            Some(Change::Turn(Direction::Both))
+        } else {
+            let is_waiting = found.is_connected_both_ways() && track.forwards_since.is_none();
+            is_waiting.then_some(Change::TakeOver)
+        }
     }
 
     /// Why the follower must not touch a move.
@@ -248,7 +268,9 @@ impl Step<'_> {
         let mut keys: BTreeSet<Key> =
             moves.values().filter(|each| migration.covers(each)).map(Move::id).collect();
         keys.extend(self.old.iter().flat_map(|old| old.sources.keys().cloned()));
-        let mut more = self.topics(&topology, &moves);
+        let topics = self.topics(&topology, &moves);
+        let closed_relays = self.bridges.closed_relays(&migration.vhost);
+        let mut more = topics.wanted.clone();
         if self.is_draining && self.old.is_some_and(|old| old.has_jobs) {
             more.push(names::SCHEDULER.to_owned());
         }
@@ -281,7 +303,20 @@ impl Step<'_> {
             }
             let drains =
                 self.is_draining && seen.old.is_some_and(|old| track.old_consumers(old, now) == 0);
-            let change = self.change(&seen, ruled, drains).filter(|_| is_followed);
+            let change = match found.filter(|it| it.kind() == Kind::Topic && !self.is_draining) {
+                Some(found) => {
+                    if self.old.is_none() || !is_followed || topics.has_subscribers(&key.name) {
+                        track.subscribed_at = now;
+                    }
+                    let forwards = found.is_connected_both_ways()
+                        && !closed_relays.contains(&relay(&key.name));
+                    track.forwards_since = forwards.then(|| track.forwards_since.unwrap_or(now));
+                    self.change_of_topic(found, &topics, tracks)
+                }
+                None => self.change(&seen, ruled, drains),
+            };
+            let change = change.filter(|_| is_followed);
+            let Some(track) = tracks.get_mut(key) else { continue };
             track.failed.take_if(|failed| Some(failed.0) != change);
             if track.failed.as_ref().is_none_or(|failed| now - failed.1 >= RETRY_AFTER) {
                 changes.extend(change.map(|change| (key, change)));
@@ -319,7 +354,11 @@ impl Step<'_> {
 
     async fn apply(&self, key: &Key, found: &Move, change: Change) -> Result<(), CommandError> {
         let (acting, vhost, queue) = (self.acting(&key.vhost), &*key.vhost, &*key.name);
-        let Change::Turn(direction) = change else { return acting.delete(found).await };
+        let direction = match change {
+            Change::Turn(direction) => direction,
+            Change::TakeOver => return self.bridges.take_over_topics(found).await,
+            _ => return acting.retire(found).await,
+        };
         acting.turn(found, direction).await?;
         tracing::info!(vhost, queue, to = direction.name(), "migration direction changed");
         Ok(())
