@@ -4,6 +4,7 @@
 //! observed begins anew with each term.
 
 mod finish;
+mod limits;
 mod local;
 mod old;
 mod rule;

@@ -9,6 +9,7 @@ use isthmus_model::federation::PURPOSE;
 use isthmus_model::internal::Internal;
 use serde_json::Value as Json;
 
+use super::limits::{self, ConnectionLimit};
 use super::stored::Migration;
 use crate::migration::survey::{self, ADVISORY_PREFIX, Management, Survey, rabbitmq};
 use crate::migration::{names, topics};
@@ -49,6 +50,7 @@ pub(super) struct OldBroker {
     /// ActiveMQ's topics and wildcards that have subscribers.
     pub(super) topics: BTreeSet<String>,
     pub(super) has_jobs: bool,
+    pub(super) limits: Vec<ConnectionLimit>,
 }
 
 impl Migration {
@@ -57,11 +59,14 @@ impl Migration {
         let observed = async {
             let api = Management::new(shared, &self.vhost, &uri)?;
             if self.is_activemq {
-                return Ok(of_activemq(&self.vhost, survey::activemq::survey(&api).await?));
+                let survey = survey::activemq::survey(&api).await?;
+                let limits = Vec::from_iter(limits::of_activemq(self, &survey.connectors));
+                return Ok(OldBroker { limits, ..of_activemq(&self.vhost, survey) });
             }
             let (queues, consumers) =
                 tokio::try_join!(rabbitmq::list(&api, QUEUES), rabbitmq::list(&api, "consumers"))?;
-            Ok::<_, String>(of_rabbitmq(&queues, &consumers))
+            let limits = limits::of_rabbitmq(self, &api).await;
+            Ok::<_, String>(OldBroker { limits, ..of_rabbitmq(&queues, &consumers) })
         };
         observed.await.map_err(|problem| format!("the management API at {uri}: {problem}"))
     }
@@ -179,7 +184,7 @@ fn of_activemq(vhost: &str, survey: Survey) -> OldBroker {
     }
     let Survey { subscriptions, mut topics, scheduled, .. } = survey;
     topics.retain(|name| !name.starts_with(ADVISORY_PREFIX));
-    OldBroker { sources, subscriptions, topics, has_jobs: scheduled > Some(0) }
+    OldBroker { sources, subscriptions, topics, has_jobs: scheduled > Some(0), limits: Vec::new() }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use isthmus_api::migrations::following::{
 use isthmus_broker::{Client, FORMAT_6, User};
 use isthmus_model::CommandError;
 
+use super::limits::Budget;
 use super::step::Step;
 use super::stored::{Migration, TEMPLATE};
 use super::{View, local, not_running};
@@ -19,6 +20,7 @@ use crate::migration::actions::{Acting, value};
 use crate::migration::definitions::Protocol;
 use crate::migration::start::{invalid, prepare};
 use crate::migration::{bridge_name, names};
+use crate::stored::Key;
 use crate::supervisor::Bridges;
 
 impl Bridges {
@@ -111,7 +113,19 @@ impl Bridges {
             is_draining: false,
             redefines: false,
         };
-        let topics = step.topics(&topology, &moves).wanted.len();
+        let wanted = step.topics(&topology, &moves).wanted;
+        let mut budget = Budget::new(migration, &old.limits);
+        let topic_keys = wanted.iter().map(|name| Key::new(&migration.vhost, name));
+        for key in old.sources.keys().cloned().chain(topic_keys) {
+            budget.add(&key);
+        }
+        // A running migration must be able to change its settings.
+        if let Some(refusal) = budget.refusal().filter(|_| moves.is_empty()) {
+            return Err(CommandError::Precondition(format!(
+                "{refusal}, or move the queues in batches with `migrate prepare` and `migrate move`"
+            )));
+        }
+        let topics = wanted.len();
         let clients = old.sources.keys().filter(|it| it.name.starts_with(names::CLIENT)).count();
         let streams = old.sources.values().filter(|it| it.attention.contains(&Attention::Stream));
         let needed = 2 * (old.sources.len() + topics) - clients - streams.count();

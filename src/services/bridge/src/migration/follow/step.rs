@@ -10,6 +10,7 @@ use isthmus_broker::{Client, Receivers, Topology, User};
 use isthmus_model::CommandError;
 use tokio::time::Instant;
 
+use super::limits::Budget;
 use super::local;
 use super::old::{OldBroker, OldSource};
 use super::rule::{self, Presence};
@@ -325,7 +326,8 @@ impl Step<'_> {
             rows.push(FollowedQueue { problem: obstacle.or(row.problem.clone()), ..row });
         }
 
-        let mut failures = self.turn(&changes, &moves).await;
+        let mut failures = self.withhold_excess(&mut changes, &moves);
+        failures.extend(self.turn(&changes, &moves).await);
         failures.extend(self.define(&changes).await);
         for (key, change, problem) in failures {
             if let Some(row) =
@@ -346,6 +348,27 @@ impl Step<'_> {
             track.failed = Some((change, Instant::now(), problem));
         }
         Ok(rows)
+    }
+
+    /// Removes the new moves that the old broker has no connections for, and returns them as failures.
+    fn withhold_excess(
+        &self,
+        changes: &mut Vec<(&Key, Change)>,
+        moves: &BTreeMap<Key, Move>,
+    ) -> Vec<(Key, Change, String)> {
+        let mut budget =
+            Budget::new(self.migration, self.old.map_or(&[][..], |old| &old.limits[..]));
+        for (key, _) in moves.iter().filter(|(_, each)| self.migration.covers(each)) {
+            budget.add(key);
+        }
+        let mut failures = Vec::new();
+        changes.retain(|&(key, change)| {
+            let refusal = if moves.contains_key(key) { None } else { budget.admit(key).err() };
+            let fits = refusal.is_none();
+            failures.extend(refusal.map(|text| (key.clone(), change, text)));
+            fits
+        });
+        failures
     }
 
     fn acting<'s>(&'s self, vhost: &'s str) -> Acting<'s> {

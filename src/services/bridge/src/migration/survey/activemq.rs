@@ -6,8 +6,8 @@ use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
 use super::{
-    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, QueueConsumer, Survey,
-    is_move, text,
+    ADVISORY_PREFIX, Connector, Management, OldClient, OldQueue, OldSubscription, QueueConsumer,
+    Survey, is_move, text,
 };
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
@@ -102,12 +102,38 @@ fn topics(bean: &Json) -> Vec<String> {
     each.map(|name| name.strip_prefix(names::TOPIC).unwrap_or(name).to_owned()).collect()
 }
 
+fn connector_name(mbean: &str) -> Option<&str> {
+    mbean.split([':', ',']).find_map(|it| it.strip_prefix("connectorName="))
+}
+
+fn openwire_connectors(connections: &Json, broker: &Json, survey: &Survey) -> Vec<Connector> {
+    let connector = |(name, uri): (&String, &Json)| {
+        let (scheme, rest) = uri.as_str()?.split_once("://")?;
+        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let max = query.split('&').find_map(|it| it.strip_prefix("maximumConnections="));
+        // Each connection is listed by its client id, and again by its address.
+        let all = connections["value"].as_object().into_iter().flatten();
+        let own = all.filter(|(mbean, _)| connector_name(mbean) == Some(name.as_str()));
+        let mut clients: HashSet<_> = own.filter_map(|(_, it)| it["ClientId"].as_str()).collect();
+        clients.retain(|id| survey.connections.contains_key(*id));
+        ["tcp", "ssl", "nio", "auto"].iter().any(|it| scheme.starts_with(it)).then(|| Connector {
+            name: name.clone(),
+            port: address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()),
+            connections_max: max.and_then(|it| it.parse().ok()),
+            applications: clients.len() as u64,
+        })
+    };
+    let brokers = beans(broker).unwrap_or_default().into_iter();
+    let all = brokers.filter_map(|it| it["TransportConnectors"].as_object()).flatten();
+    all.filter_map(connector).collect()
+}
+
 /// The client ids on connectors that can serve STOMP.
 fn on_stomp_connectors<'a>(connections: &'a Json, broker: &Json) -> HashSet<&'a str> {
     let brokers = beans(broker).unwrap_or_default();
     let all = connections["value"].as_object().into_iter().flatten();
     all.filter_map(|(mbean, bean)| {
-        let name = mbean.split([':', ',']).find_map(|it| it.strip_prefix("connectorName="))?;
+        let name = connector_name(mbean)?;
         // A connector without a name is named after its URI.
         let uri = brokers.iter().find_map(|it| it["TransportConnectors"][name].as_str());
         let is_stomp = ["stomp", "ws", "auto"].iter().any(|it| uri.unwrap_or(name).starts_with(it));
@@ -167,6 +193,7 @@ fn read(all: &Json) -> Result<Survey, String> {
     survey.queue_consumers = consumers.iter().copied().filter_map(queue_consumer).collect();
     survey.connections =
         beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
+    survey.connectors = openwire_connectors(&all[4], &all[6], &survey);
     survey.has_bridge = consumers.iter().any(|it| it["Active"] == true && !is_application(it))
         || beans(&all[4])?
             .iter()
