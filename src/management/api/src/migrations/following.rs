@@ -51,6 +51,8 @@ pub struct MigrationPreview {
     /// The queues, exchanges and bindings that would be created at each broker.
     pub copies_here: usize,
     pub copies_old: usize,
+    /// What can go wrong later, and how to avoid it.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -65,7 +65,7 @@ pub(super) fn latest(broker: &Broker) -> Result<Option<Reply<MigrationStatus>>, 
 
 fn announce(preview: &MigrationPreview) -> String {
     let MigrationPreview { vhosts, queues, topics, bridges, bridges_available, .. } = preview;
-    format!(
+    let summary = format!(
         "{}: virtual hosts: {vhosts}, queues: {queues}, topics: {topics}, bridges: up to {bridges} \
          of {bridges_available}.\n\
          New queues, exchanges and bindings are copied in both directions:\n\
@@ -73,7 +73,9 @@ fn announce(preview: &MigrationPreview) -> String {
         printable(&preview.from),
         preview.copies_here,
         preview.copies_old
-    )
+    );
+    let warnings = preview.warnings.iter().map(|text| format!("Warning: {}", printable(text)));
+    [summary].into_iter().chain(warnings).collect::<Vec<_>>().join("\n")
 }
 
 pub(super) fn start(broker: &Broker, args: &StartArgs) -> Result<(), ManageError> {

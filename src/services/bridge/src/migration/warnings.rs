@@ -67,7 +67,7 @@ pub(super) fn of_retries(each: &Move, compared: &Summary) -> Option<String> {
     Some(format!("{}: {feeder}", each.name))
 }
 
-fn listed(names: BTreeSet<String>) -> String {
+pub(super) fn listed(names: BTreeSet<String>) -> String {
     let more = (names.len() > NAMES_MAX).then(|| format!("and {} more", names.len() - NAMES_MAX));
     names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(", ")
 }

@@ -43,7 +43,8 @@ export function startMigration() {
       /** @type {Api.MigrationPreview} */
       const found = await change('POST', 'migration/preview', body((text) => text))
       preview.update(notice('ok', `${counted(found.queues, 'queue')} in ${counted(found.vhosts, 'virtual host')}. ` +
-        `Definitions to copy: ${count(found.copies_here)} to this broker, ${count(found.copies_old)} to the old broker.`))
+        `Definitions to copy: ${count(found.copies_here)} to this broker, ${count(found.copies_old)} to the old broker.`),
+      ...found.warnings.map((text) => notice('warning', withoutOptions(text))))
     } catch (error) {
       preview.update(notice('danger', withoutOptions(error instanceof Error ? error.message : String(error))))
     }

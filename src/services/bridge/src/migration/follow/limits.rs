@@ -6,7 +6,6 @@ use isthmus_api::migrations::OldClientRole;
 use serde_json::Value as Json;
 
 use super::stored::Migration;
-use crate::definition::{AMQP, OPENWIRE, Uri};
 use crate::migration::names;
 use crate::migration::survey::{Connector, Management, rabbitmq};
 use crate::stored::Key;
@@ -85,16 +84,19 @@ impl Budget {
     }
 }
 
+/// Older releases lack some routes, and then have no such limits.
+async fn list(api: &Management<'_>, path: &str) -> Vec<Json> {
+    rabbitmq::list(api, path).await.unwrap_or_default()
+}
+
 /// The limits of the virtual hosts, and of the moves' user.
 pub(super) async fn of_rabbitmq(
     migration: &Migration,
     api: &Management<'_>,
 ) -> Vec<ConnectionLimit> {
-    // Older releases lack these routes, and then have no such limits.
-    let list = async |path: &str| rabbitmq::list(api, path).await.unwrap_or_default();
-    let (vhosts, users) = tokio::join!(list("vhost-limits"), list("user-limits"));
-    let uri = migration.from.first().and_then(|text| Uri::parse(text, AMQP).ok());
-    let user = uri.and_then(|it| it.user).unwrap_or_else(|| "guest".to_owned());
+    let (vhosts, users) = tokio::join!(list(api, "vhost-limits"), list(api, "user-limits"));
+    let user =
+        migration.servers().next().and_then(|it| it.user).unwrap_or_else(|| "guest".to_owned());
     let users = users.iter().filter(|it| it["user"] == user.as_str()).map(|it| ("user", it));
     // A negative number is no limit.
     let limits: Vec<_> = (vhosts.iter().map(|it| ("vhost", it)).chain(users))
@@ -105,7 +107,8 @@ pub(super) async fn of_rabbitmq(
     if limits.is_empty() {
         return Vec::new();
     }
-    let mut connections: Vec<Json> = list("connections?columns=vhost,user,client_properties").await;
+    let mut connections: Vec<Json> =
+        list(api, "connections?columns=vhost,user,client_properties").await;
     connections.retain(|it| rabbitmq::client(OldClientRole::Publisher, it).is_some());
     let limit = |(kind, name, max): (&str, &str, u64)| ConnectionLimit {
         holder: format!("{kind} '{name}'"),
@@ -120,7 +123,7 @@ pub(super) async fn of_rabbitmq(
 /// The limit of the connector that the moves use. Behind a port mapping, that is assumed to be the
 /// first one for OpenWire.
 pub(super) fn of_activemq(migration: &Migration, all: &[Connector]) -> Option<ConnectionLimit> {
-    let port = Uri::parse(migration.from.first()?, OPENWIRE).ok()?.port;
+    let port = migration.servers().next()?.port;
     let connector = all.iter().find(|it| it.port == Some(port)).or(all.first())?;
     Some(ConnectionLimit {
         holder: format!("connector '{}'", connector.name),

@@ -3,6 +3,7 @@
 //! Only the [`Migration`] is stored. Directions are those of the moves' bridges, and what was
 //! observed begins anew with each term.
 
+mod cautions;
 mod finish;
 mod limits;
 mod local;
@@ -181,7 +182,12 @@ impl Bridges {
         };
         let queues = step.run(&mut tracks).await.map_err(|error| error.to_string())?;
         self.following.view.lock().queues = queues;
-        old.map(|_| took)
+        old.map(|_| took).map_err(|problem| {
+            format!(
+                "{problem}. Until it answers, consumers that change brokers receive nothing; to use \
+                 another node, repeat `isthmus migrate start` with its URL (--management)"
+            )
+        })
     }
 
     async fn keep_following(&self) {

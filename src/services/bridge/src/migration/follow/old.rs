@@ -49,6 +49,8 @@ pub(super) struct OldBroker {
     pub(super) subscriptions: Vec<OldSubscription>,
     /// ActiveMQ's topics and wildcards that have subscribers.
     pub(super) topics: BTreeSet<String>,
+    /// RabbitMQ's, which have no moves.
+    pub(super) auto_delete_queues: BTreeSet<String>,
     pub(super) has_jobs: bool,
     pub(super) limits: Vec<ConnectionLimit>,
 }
@@ -104,6 +106,9 @@ fn of_rabbitmq(queues: &[Json], consumers: &[Json]) -> OldBroker {
     for queue in queues {
         let Some(key) = key_of(queue) else { continue };
         let arguments = &queue["arguments"];
+        if queue["auto_delete"] == true && Internal::of_name(&key.name).is_none() {
+            old.auto_delete_queues.insert(key.name.to_string());
+        }
         if queue["exclusive"] == true
             || queue["auto_delete"] == true
             || !arguments[PURPOSE].is_null()
@@ -184,7 +189,13 @@ fn of_activemq(vhost: &str, survey: Survey) -> OldBroker {
     }
     let Survey { subscriptions, mut topics, scheduled, .. } = survey;
     topics.retain(|name| !name.starts_with(ADVISORY_PREFIX));
-    OldBroker { sources, subscriptions, topics, has_jobs: scheduled > Some(0), limits: Vec::new() }
+    OldBroker {
+        sources,
+        subscriptions,
+        topics,
+        has_jobs: scheduled > Some(0),
+        ..OldBroker::default()
+    }
 }
 
 #[cfg(test)]

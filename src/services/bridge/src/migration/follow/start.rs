@@ -62,10 +62,19 @@ impl Bridges {
         if !(1..=HOLD_SECONDS_MAX).contains(&hold_seconds) {
             return Err(invalid(format!("the hold time must be 1 to {HOLD_SECONDS_MAX} seconds")));
         }
-        let (origin, vhost) = (origins.swap_remove(0), request.vhost.unwrap_or_else(|| "/".into()));
         let before = self.shared.unfinished_migration();
+        // The first URI identifies the migration and its moves.
+        let first = before.as_ref().and_then(|it| origins.iter().position(|one| *one == it.origin));
+        let first = first.unwrap_or(0);
+        moves.from[..=first].rotate_right(1);
+        let (origin, vhost) =
+            (origins.swap_remove(first), request.vhost.unwrap_or_else(|| "/".into()));
         if let Some(other) = before.as_ref().filter(|it| it.origin != origin || it.vhost != vhost) {
-            let text = format!("a migration from {} is running; finish it first", other.origin);
+            let text = format!(
+                "a migration from {} is running; finish it first, or list that URI too (--from) to \
+                 change its settings",
+                other.origin
+            );
             return Err(CommandError::Precondition(text));
         }
         let name = Some(user.name().to_string());
@@ -147,6 +156,7 @@ impl Bridges {
             topics,
             bridges: needed,
             bridges_available: available,
+            warnings: migration.cautions(old, &topology, self.shared.broker.membership().is_some()),
             ..MigrationPreview::default()
         };
         for vhost in &vhosts {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 
 use crate::definition::migration::{MANAGEMENT, NAME};
-use crate::definition::{HTTP, Uri};
+use crate::definition::{AMQP, HTTP, OPENWIRE, Uri};
 use crate::migration::Move;
 use crate::migration::definitions::add;
 use crate::remote::{Itself, Trust};
@@ -118,6 +118,12 @@ impl Migration {
     pub(super) fn management_uri(&self) -> Result<Uri, String> {
         Uri::parse_remote(&self.management, HTTP)
             .map_err(|problem| format!("the management URI {problem}"))
+    }
+
+    /// The old broker's nodes.
+    pub(super) fn servers(&self) -> impl Iterator<Item = Uri> {
+        let scheme = if self.is_activemq { OPENWIRE } else { AMQP };
+        self.from.iter().filter_map(move |text| Uri::parse(text, scheme).ok())
     }
 
     /// The old broker's URIs for a virtual host.
