@@ -1,10 +1,12 @@
 """What `migrate start` observes at the real brokers. The rolling moves test it under load."""
 
+from collections import Counter
+
 import pytest
 
 from members import Client, Member, numbers, until
 from moving import Commands, NewBroker
-from old_activemq import OldActiveMq
+from old_activemq import XML, OldActiveMq
 from rawstomp import Stomp
 from test_follow import consuming, wait_row
 from with_rabbitmq import RabbitMq
@@ -104,3 +106,53 @@ def test_activemq_topic_subscribers_move_in_any_order(tmp_path):
             send(ports[1], topic, numbers(10, 60))
             assert read(worker, 10) == read(billing, 10) == numbers(10, 60)
         assert api.count("parked") == 1
+
+
+def test_activemq_topic_moves_are_replaced_limited_and_deleted(tmp_path):
+    settings = {"listeners.stomp_dialect": '{ any = "activemq" }'}
+    xml = XML.replace("${openwire.port}", "${openwire.port}?maximumConnections=10")
+    with OldActiveMq(tmp_path / "old", xml) as old, NewBroker(tmp_path / "new", settings) as new:
+        api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])
+
+        def moves():
+            return [move["name"] for move in api.api("GET", "migrations")]
+
+        def received(client):
+            bodies = Counter()
+            while not client.reads_nothing(2):
+                bodies[client.read("MESSAGE").body] += 1
+            return bodies
+
+        with Stomp(ports[0]) as there, Stomp(ports[1]) as here, Stomp(ports[1]) as wide:
+            there.subscribe("/topic/prices.eu")
+            here.subscribe("/topic/prices.eu")
+            management = old.jolokia.replace("//", "//admin:admin@")
+            new.migrate("start", "--from", old.url, "--management", management, "--hold", "2s")
+            new.wait("topic://prices.eu", lambda move: move["state"] == "prepared")
+            wide.subscribe("/topic/prices.>")
+            sent = []
+
+            def publish():
+                for port in ports:
+                    sent.append(b"%d" % len(sent))
+                    send(port, "/topic/prices.eu", sent[-1:])
+                return moves()
+
+            until(publish, lambda names: names == ["topic://prices.>"], 60)
+            publish()
+            assert received(there) == Counter(sent)
+            bodies = received(here)
+            assert set(bodies) == set(sent)
+            assert [bodies[body] for body in sent[1::2]] == [1] * (len(sent) // 2)
+            received(wide)
+            send(ports[0], "/topic/prices.us", [b"us"])
+            assert received(wide) == {b"us": 1}
+
+            with Stomp(ports[0]) as browser:
+                for number in range(4):
+                    browser.subscribe(f"/topic/session.{number}", str(number))
+                until(lambda: "connection limit of 10" in new.migrate("status"), within_s=60)
+                assert len(moves()) == 4
+            until(moves, lambda names: names == ["topic://prices.>"], 60)
+            until(lambda: len(old.read("DurableTopicSubscribers")) == 1)
+            assert old.read("InactiveDurableTopicSubscribers") == []

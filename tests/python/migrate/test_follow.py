@@ -1,11 +1,13 @@
 """`migrate start`: messages follow their consumers. A second Isthmus plays RabbitMQ."""
 
+import asyncio
 import json
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from members import Client, Member, numbers, until
+from moved_streams import stored
 from moving import Commands
 
 
@@ -17,7 +19,7 @@ def new(tmp_path):
 
 @pytest.fixture
 def old(tmp_path):
-    with Member(tmp_path / "old") as broker:
+    with Member(tmp_path / "old", {"listeners.stream": "127.0.0.1:0"}) as broker:
         broker.declare("orders")
         yield broker
 
@@ -109,6 +111,101 @@ def test_later_queues_follow_until_an_operator_sets_their_direction(old, new):
     changes = [change for entry in new.api("GET", "activity") for change in entry["changes"]]
     assert ("created", "migration") in [(change["action"], change["name"]) for change in changes]
     assert 'isthmus_migration_queues{direction="old"}' in new.ask("GET", "/metrics")[1]
+
+
+def test_queues_with_limits_have_no_hold_time(old, new):
+    old.declare("expiring", x_message_ttl=60_000)
+    old.declare("capped")
+    old.add_policy("cap", "^capped$", max_length=100)
+    until(lambda: old.api("GET", "queues/{vhost}/capped")["effective_policy_definition"])
+    Commands(new.ports).migrate("start", *source(old), "--hold", "1h")
+    with consuming(new), consuming(new, "expiring"), consuming(new, "capped"):
+        wait_row(new, "expiring", direction="here")
+        wait_row(new, "capped", direction="here")
+        wait_row(new, direction="none", consumers_here=1)
+
+
+def test_non_durable_definitions_are_copied_again_after_a_restart_but_not_after_a_deletion(old, new):
+    def wait_bound(broker):
+        for exchange in ("logs", "alerts"):
+            broker.wait_bound(exchange, "a")
+        until(lambda: broker.bound_keys("amq.direct"))
+
+    with old.channel() as channel:
+        channel.exchange_declare("logs")
+        channel.exchange_declare("alerts", auto_delete=True)
+        channel.queue_declare("scratch")
+        for queue, exchange in (("orders", "logs"), ("orders", "alerts"), ("scratch", "amq.direct")):
+            channel.queue_bind(queue, exchange, "a")
+    Commands(new.ports).migrate("start", *source(old), "--hold", "1s")
+    wait_bound(new)
+    for broker in (new, old):
+        broker.restart()
+        wait_bound(broker)
+        # An application's own declarations must match the copies.
+        with broker.channel() as channel:
+            channel.exchange_declare("alerts", auto_delete=True)
+            channel.queue_declare("scratch")
+    with consuming(old, "scratch") as got:
+        new.publish("a", [b"1"], "amq.direct")
+        assert until(got) == [b"1"]
+
+    old.api("DELETE", "queues/{vhost}/scratch")
+    until(lambda: "'scratch' was deleted at the old broker" in Commands(new.ports).migrate("status"))
+    old.bind("orders", "amq.topic", "later")
+    new.wait_bound("amq.topic", "later")
+    assert old.count("scratch") is None
+
+
+def test_a_migration_is_not_abandoned_with_delayed_messages(old, new):
+    cli = Commands(new.ports)
+    cli.migrate("start", *source(old))
+    with new.channel() as channel:
+        arguments = {"x-delayed-type": "fanout"}
+        channel.exchange_declare("delayed", "x-delayed-message", durable=True, arguments=arguments)
+        channel.exchange_bind("amq.fanout", "delayed")
+    new.bind("orders", "amq.fanout")
+    cli.migrate("rollback", "--all")
+    new.publish("", [b"late"], "delayed", headers={"x-delay": 6000})
+    assert "scheduled messages may still arrive" in cli.migrate("finish", status=1)
+    old.wait_count("orders", 1)
+    until(lambda: new.ask("POST", "migration/finish", {})[0] == 200)
+
+
+def test_a_migration_does_not_finish_before_stored_offsets_are_decided(old, new):
+    cli = Commands(new.ports)
+    old.declare("events", x_queue_type="stream")
+    old.publish("events", numbers(10))
+    until(lambda: asyncio.run(stored(old.ports["any"], "events", 5)) == 5)
+    assert "--stream-consumer" in cli.migrate("start", *source(old))
+    wait_row(new, "events", direction="here")
+    result = new.api("POST", "migration/finish", {})
+    assert not result["finished"]
+    assert "leave them behind" in str(result["switch_off"]["unchecked"])
+    cli.migrate("move", "events", "--stream-consumer", "billing", *source(old))
+    until(lambda: asyncio.run(stored(new.ports["any"], "events")) == 5)
+    cli.migrate("finish")
+    assert new.api("GET", "queues/{vhost}/events")["messages"] == 10
+
+
+def test_moves_stay_within_the_connection_limit(old, new):
+    cli = Commands(new.ports)
+    old.api("PUT", "vhost-limits/{vhost}/max-connections", {"value": 2})
+    assert "has a connection limit of 2" in cli.migrate("start", *source(old), status=1)
+    old.api("PUT", "vhost-limits/{vhost}/max-connections", {"value": 4})
+    cli.migrate("start", *source(old))
+    old.api("PUT", "queues/{vhost}/late", {"durable": True})
+    until(lambda: wait_row(new, "late")["problem"], lambda text: "connection limit of 4" in str(text))
+    assert [move["name"] for move in new.api("GET", "migrations")] == ["orders"]
+
+
+def test_a_migration_continues_with_its_nodes_in_any_order(old, new):
+    cli, other = Commands(new.ports), ["--from", old.uri(old.ports["any"])]
+    assert "while this management URL is down" in cli.migrate("start", *source(old), *other)
+    before = new.api("GET", "migration")
+    cli.migrate("start", *other, *source(old), "--hold", "5s")
+    after = new.api("GET", "migration")
+    assert (after["from"], after["hold_seconds"]) == (before["from"], 5)
 
 
 def test_a_migration_is_checked_before_it_starts(old, new):
