@@ -1,5 +1,6 @@
 """Which links parameters and policies create, and what those leave upstream."""
 
+import time
 from urllib.parse import quote
 
 import pytest
@@ -114,6 +115,64 @@ def test_a_changed_upstream_keeps_its_backlog(sites):
     up.publish("a", [b"waiting"], "fed")
     down.federate(up.uri(), message_ttl=600_000)
     assert down.bodies("inbox", 1) == [b"waiting"]
+
+
+def assert_stays_bound(up):
+    """A cleanup that rightly does nothing cannot be waited for."""
+    for _ in range(10):
+        assert up.bound_keys("fed") == ["#"]
+        time.sleep(0.1)
+
+
+@isthmus_downstream
+@pytest.mark.parametrize("is_cut", [False, True], ids=["running", "reconnecting"])
+def test_deleting_a_second_upstream_for_one_broker_keeps_the_first_bound(sites, is_cut):
+    (up, down), (relay, uri) = sites, sites.relay()
+    down.subscribe("#")
+    down.federate(uri)
+    down.wait_links(1)
+    up.wait_consumers(up.queue_of(down), 1)
+    down.add_upstream("second", up.uri(), reconnect_delay=60)
+    until(lambda: "another consumer" in str(down.links(upstream="second")))
+    if is_cut:
+        relay.cut()
+        up.wait_consumers(up.queue_of(down), 0)
+    down.api("DELETE", "parameters/federation-upstream/{vhost}/second")
+    assert_stays_bound(up)
+    up.publish("a", numbers(3), "fed")
+    relay.heal()
+    assert down.bodies("inbox", 3) == numbers(3)
+
+
+@isthmus_downstream
+def test_switching_to_another_upstream_for_one_broker_leaves_no_gap(sites):
+    (up, down), (_, slow_uri) = sites, sites.relay(delay_s=0.05)
+    down.subscribe("#")
+    down.add_upstream("direct", up.uri())
+    down.add_upstream("slow", slow_uri)
+    down.add_policy("fed", "^fed", federation_upstream="direct")
+    up.wait_bound("fed", "#")
+    down.wait_links(1)
+    down.add_policy("fed", "^fed", federation_upstream="slow")
+    for body in numbers(10):
+        up.publish("a", [body], "fed")
+        time.sleep(0.05)
+    assert down.bodies("inbox", 10) == numbers(10)
+    down.api("DELETE", "policies/{vhost}/fed")
+    wait_cleaned_up(up, up.queue_of(down))
+
+
+@isthmus_downstream
+def test_a_deleted_link_does_not_unbind_a_queue_with_another_consumer(sites):
+    up, down = sites
+    down.subscribe("#")
+    down.federate(up.uri())
+    up.wait_bound("fed", "#")
+    down.wait_links(1)
+    with up.channel() as channel:
+        channel.basic_consume(up.queue_of(down), lambda *_: None)
+        down.api("DELETE", "policies/{vhost}/fed")
+        assert_stays_bound(up)
 
 
 @isthmus_downstream

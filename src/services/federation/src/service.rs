@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::amqp::Pool;
-use crate::link::Routes;
+use crate::link::{Routes, Sharing};
 use crate::mesh::MeshConfig;
 use crate::rules::{EXTERNAL_OWNER, OWNER, VALUE};
 use crate::supervisor::{Slots, supervise};
@@ -53,6 +53,7 @@ type ClientKey = (Arc<str>, Option<Arc<str>>);
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) pool: Pool,
+    pub(crate) sharing: Sharing,
     /// Set while this node leads a member of a mesh.
     pub(crate) reply_routes: Mutex<Weak<Routes>>,
     /// Counted here, because reply links are not among the listed links.
@@ -130,6 +131,7 @@ impl Federation {
         let shared = Shared {
             options,
             pool: Pool::default(),
+            sharing: Sharing::default(),
             reply_routes: Mutex::default(),
             dropped_replies: AtomicU64::new(0),
             clients: Default::default(),

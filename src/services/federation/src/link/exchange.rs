@@ -25,6 +25,7 @@ pub(super) async fn run(
     let record = Record::of(&link.shared, &link.plan).unwrap_or_else(|| Record::new(&link.plan));
     let set_up = async {
         let mut channel = link.channel().await?;
+        let lock = link.shared.sharing.lock(&record, channel.server()).await;
         ensure_exchange(link, &mut channel, def).await?;
         let waiting = ensure_queue(link, &mut channel, &record.name).await?;
         if link.plan.upstream.is_mesh {
@@ -32,9 +33,10 @@ pub(super) async fn run(
         }
         let bound = Bound::replace(link, &mut channel, record.clone(), &record.name).await?;
         let forwarder = Forwarder::new(link, channel.server(), recent).await?;
-        Ok((channel, bound, forwarder, waiting))
+        Ok((channel, lock, bound, forwarder, waiting))
     };
-    let Some((mut channel, bound, mut forwarder, waiting)) = link.unless_stopped(set_up).await?
+    let Some((mut channel, lock, bound, mut forwarder, waiting)) =
+        link.unless_stopped(set_up).await?
     else {
         return Ok(());
     };
@@ -53,6 +55,7 @@ pub(super) async fn run(
     if upstream.is_mesh {
         stop_watcher(link, &channel);
     }
+    drop(lock);
     link.meter.update(|status| status.consuming = true);
     link.recover();
     let mut backlog = BacklogWatch::default();
@@ -133,7 +136,7 @@ async fn ensure_queue(link: &Link, channel: &mut Channel, name: &str) -> Result<
         // Each would get only a part of the messages.
         return Err(Failure::temporary(format!(
             "queue '{name}' upstream has another consumer: a lost connection that the upstream has not noticed yet, \
-             or another broker with this cluster's name"
+             a second upstream for the same broker, or another broker with this cluster's name"
         )));
     }
     Ok(messages)

@@ -15,6 +15,7 @@ mod queue;
 mod recent;
 mod record;
 mod replies;
+mod sharing;
 pub(crate) mod wanted;
 
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) use self::plan::{Object, ObjectKey, Plan};
 use self::recent::Recent;
 pub(crate) use self::record::{Record, buffers_of_members, mesh_name};
 pub(crate) use self::replies::{Replies, Routes, reply_buffer_name};
+use self::sharing::Claim;
+pub(crate) use self::sharing::Sharing;
 use self::wanted::Wanted;
 use crate::amqp::{Channel, Pool};
 use crate::service::Shared;
@@ -131,6 +134,8 @@ struct Link {
     inputs: Arc<Inputs>,
     meter: Arc<Meter>,
     stop: Arc<Signal>,
+    /// Only exchange links have one.
+    claim: Option<Claim>,
     /// Whether the next message is too large to read. Each attempt would count against the delivery
     /// limit of all messages in flight, so the link waits for an operator.
     is_stuck: AtomicBool,
@@ -146,10 +151,14 @@ pub(crate) fn spawn(
     let (ObjectKey { vhost, name, .. }, upstream) = (&plan.key, &*plan.upstream.name);
     let span =
         tracing::warn_span!(parent: None, "federation", vhost = &**vhost, link = &**name, upstream);
+    // Before the task runs, so that the cleanup of a link that it replaces sees it.
+    let claim = Record::of(shared, plan)
+        .filter(|record| record.has_queue)
+        .map(|record| shared.sharing.claim(&record));
     let (shared, plan, inputs, meter) =
         (Arc::clone(shared), Arc::clone(plan), Arc::clone(inputs), Arc::clone(meter));
     Task::after(old, |stop| {
-        Link { shared, plan, inputs, meter, stop, is_stuck: AtomicBool::new(false) }
+        Link { shared, plan, inputs, meter, stop, claim, is_stuck: AtomicBool::new(false) }
             .run()
             .instrument(span)
     })
@@ -228,6 +237,9 @@ impl Link {
             .channel(&self.shared.options, &self.plan.upstream, &self.plan.cluster)
             .await?;
         self.meter.update(|status| status.uri = Arc::clone(&channel.server().uri));
+        if let Some(claim) = &self.claim {
+            claim.connected_to(channel.server());
+        }
         Ok(channel)
     }
 
@@ -268,7 +280,7 @@ pub(crate) fn retire(
                     Err(_) if left > 0 => sleep(PAUSE_MAX).await,
                     Err(failure) => tracing::warn!(
                         upstream = &*upstream.name, name = &*record.name, error = %failure.text(),
-                        "cannot clean up after a deleted link; delete the queue and the exchanges with this name upstream"
+                        "cannot clean up after a deleted link; unless another link uses them, delete the queue and the exchanges with this name upstream"
                     ),
                 }
             }

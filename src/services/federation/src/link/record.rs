@@ -22,6 +22,8 @@ pub(super) const PREFIX: &str = "federation link: ";
 /// The longest name that leaves room for a letter.
 const NAME_BYTES_MAX: usize = 253;
 
+const HAS_CONSUMER: &str = "the queue still has a consumer";
+
 /// The persistent record of a link's upstream objects.
 #[derive(Clone)]
 pub(crate) struct Record {
@@ -31,7 +33,7 @@ pub(crate) struct Record {
     /// The name of its two exchanges, without their letters. It stays when the cluster is renamed.
     pub(crate) name: Arc<str>,
     /// Whether there is also a queue with that name.
-    has_queue: bool,
+    pub(super) has_queue: bool,
     /// Whether the exchange with the letter B has the bindings, and not that with A. A restore outdates it.
     pub(super) uses_b: bool,
 }
@@ -133,13 +135,43 @@ impl Record {
         format!("{} {}", self.name, if is_b { 'B' } else { 'A' })
     }
 
+    /// The numbers of messages and consumers of its queue, if there is one.
+    async fn look_up_queue(&self, channel: &mut Channel) -> Result<Option<(u32, u32)>, Failure> {
+        if !self.has_queue {
+            return Ok(None);
+        }
+        let found = channel.look_up_queue(&self.name).await;
+        channel.unless(NOT_FOUND, found).await
+    }
+
+    /// Deletes its exchanges and its queue, unless another link uses them.
+    async fn delete_unused(&self, shared: &Shared, channel: &mut Channel) -> Result<(), Failure> {
+        shared.sharing.wait_for_links(self).await;
+        let lock = shared.sharing.lock(self, channel.server()).await;
+        let has_consumer = matches!(self.look_up_queue(channel).await?, Some((_, 1..)));
+        match (lock.is_claimed(), has_consumer) {
+            (false, false) => {}
+            // The other link cleans up when it is deleted.
+            (true, true) => return Ok(()),
+            (true, false) => {
+                return Err(Failure::temporary(
+                    "another link has an upstream with the same cluster name and virtual host",
+                ));
+            }
+            (false, true) => return Err(Failure::temporary(HAS_CONSUMER)),
+        }
+        for is_b in [false, true] {
+            channel.delete_exchange(&self.exchange(is_b)).await?;
+        }
+        self.delete_queue(channel).await
+    }
+
     /// A queue with messages stays: a typo in a policy or a pattern must not delete them.
     async fn delete_queue(&self, channel: &mut Channel) -> Result<(), Failure> {
-        let found = channel.look_up_queue(&self.name).await;
-        match channel.unless(NOT_FOUND, found).await? {
+        match self.look_up_queue(channel).await? {
             None => {}
             // The count leaves out unacknowledged messages.
-            Some((0, 1..)) => return Err(Failure::temporary("the queue still has a consumer")),
+            Some((0, 1..)) => return Err(Failure::temporary(HAS_CONSUMER)),
             Some((0, 0)) => {
                 drop(channel.call(method::DELETE, &[TICKET, Name(&self.name), Bits(0)]).await?)
             }
@@ -161,12 +193,7 @@ impl Record {
                 &shared.options.broker.settings().borrow(),
             );
             let mut channel = shared.pool.channel(&shared.options, upstream, &cluster).await?;
-            for is_b in [false, true] {
-                channel.delete_exchange(&self.exchange(is_b)).await?;
-            }
-            if self.has_queue {
-                self.delete_queue(&mut channel).await?;
-            }
+            self.delete_unused(shared, &mut channel).await?;
         }
         match shared.options.broker.operator().await?.set(self.key.clone(), None).await {
             // It was deleted with its virtual host.
