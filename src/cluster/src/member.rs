@@ -11,9 +11,9 @@
 //! Invariants:
 //! - The replica gets each entry once, in order, and only after a majority has stored it.
 //! - openraft accepts or refuses each proposal as a whole, and proposals of one node keep their
-//!   order. But it may refuse one (while its lease is in doubt) and accept later ones. So each
-//!   entry must state its position, and the embedder must skip entries that do not follow the one
-//!   before.
+//!   order. A proposer repeats those that an expired lease has kept out of the log. But a node may
+//!   lose proposals with its leadership and have later ones accepted. So each entry must state its
+//!   position, and the embedder must skip entries that do not follow the one before.
 
 mod candidacy;
 mod changes;
@@ -244,9 +244,9 @@ impl Member {
     }
 
     /// Starts proposing entries; make a new proposer each time that this member becomes the leader.
-    /// Calls `on_refused` when a proposal is refused; the proposer then ignores later ones.
+    /// Calls `on_refused` when a proposal is refused for good; the proposer then ignores later ones.
     pub fn proposer<E: Encode>(&self, on_refused: impl FnOnce() + Send + 'static) -> Proposer<E> {
-        Proposer::start(self.raft.clone(), on_refused)
+        Proposer::start(self.raft.clone(), self.role_state(), on_refused)
     }
 
     /// Tells openraft that a checkpoint at `index` is durable. Purges the log up to `purged_to`,

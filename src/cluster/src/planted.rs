@@ -45,8 +45,8 @@ pub(crate) fn forgets_prior_acks() -> bool {
     FORGETS_PRIOR_ACKS.load(Ordering::SeqCst)
 }
 
-/// Refuses one in `one_in` proposals and accepts the following ones, as openraft does while its
-/// lease is in doubt; 0 refuses none. Works only with a seeded random source.
+/// Refuses one in `one_in` proposals and accepts the following ones, as openraft may when a
+/// node leads again; 0 refuses none. Works only with a seeded random source.
 pub fn refuse_proposals(one_in: u64) {
     REFUSES_ONE_IN.store(one_in, Ordering::SeqCst);
 }

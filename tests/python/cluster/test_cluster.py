@@ -306,6 +306,48 @@ def test_what_is_held_goes_through_when_the_majority_goes_on(cluster, queue):
     check_held(cluster, publisher, queue, sent_s, leader, term)
 
 
+@pytest.fixture
+def own_cluster(tmp_path):
+    """For a large message, which would slow down the restarts of the shared cluster."""
+    with Cluster(tmp_path, {"cluster.hold": f"{HOLD_S}s"}) as cluster:
+        yield cluster
+
+
+def test_an_entry_that_outlasts_the_lease_is_held(own_cluster):
+    """The leader accepts a large message within its lease, and stalls while it encodes the entry."""
+    cluster, queue = own_cluster, "large"
+    leader = cluster.leader()
+    term = leader.status()["term"]
+    bystander = leader.connect().channel()
+    bystander.confirm_delivery()
+    bystander.queue_declare(queue, durable=True)
+    in_memory = bystander.queue_declare("", exclusive=True).method.queue
+    bystander.basic_publish("", in_memory, b"transient")
+    publisher = raw_publisher(leader.amqp, queue)
+    size, piece = 32 << 20, rawamqp.frame(rawamqp.BODY, 1, bytes(1 << 16))
+    publisher.send(rawamqp.publish_method(1, "", queue))
+    publisher.send(rawamqp.content_header(1, size, rawamqp.PERSISTENT))
+    publisher.send(piece * ((size >> 16) - 1))
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    for node in others:
+        node.pause()
+    publisher.send(piece + rawamqp.publish(1, "", queue, b"next", rawamqp.PERSISTENT))
+    time.sleep(0.02)
+    leader.pause()
+    # Beyond the lease.
+    time.sleep(0.6)
+    leader.resume()
+    time.sleep(0.4)
+    others[0].resume()
+    assert fate(publisher) == "ack"
+    cluster.heal()
+    assert leader.status()["term"] == term
+    assert bystander.basic_get(in_memory, auto_ack=True)[2] == b"transient"
+    sizes = [len(bystander.basic_get(queue, auto_ack=True)[2]) for _ in range(2)]
+    assert sizes == [size, len(b"next")]
+    bystander.connection.close()
+
+
 def check_held(cluster, publisher, queue, sent_s, leader, term):
     """What was held is acknowledged, by who led all the time."""
     got = fate(publisher)

@@ -1,14 +1,17 @@
 //! Passes proposals to openraft.
 
 use std::future::ready;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::mpsc;
+use futures_util::{FutureExt, StreamExt};
+use openraft::errors::{ClientWriteError, ForwardReason};
+use tokio::sync::{mpsc, watch};
+use tokio::task::coop::unconstrained;
 
-use super::Raft;
+use super::{Raft, Role, RoleState};
 use crate::raft::Proposal;
 
 /// A proposal. It is encoded on the thread of consensus, or on another one if it is large.
@@ -21,7 +24,7 @@ pub trait Encode: Send + 'static {
 }
 
 /// Proposes entries in order while this node leads. When it is dropped, earlier proposals are still
-/// made.
+/// made, but no longer wait for an expired lease.
 #[derive(Debug)]
 pub struct Proposer<E> {
     proposals: mpsc::UnboundedSender<E>,
@@ -37,11 +40,23 @@ const LARGE: u64 = 8 << 20;
 /// How much memory is kept for encoding, in bytes.
 const SCRATCH_MAX: usize = 1 << 20;
 
+/// The pause before proposals are repeated while the lease is expired.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+
 impl<E: Encode> Proposer<E> {
-    pub(super) fn start(raft: Raft, on_refused: impl FnOnce() + Send + 'static) -> Proposer<E> {
+    pub(super) fn start(
+        raft: Raft,
+        role_state: watch::Receiver<RoleState>,
+        on_refused: impl FnOnce() + Send + 'static,
+    ) -> Proposer<E> {
         // Unbounded: the caller limits how much is not committed yet.
         let (proposals, received) = mpsc::unbounded_channel();
-        isthmus_tasks::critical("proposer", run(raft, received, on_refused)).spawn();
+        let term = role_state.borrow().term;
+        let leads = move || {
+            let now = role_state.borrow();
+            now.role == Role::Leader && now.term == term
+        };
+        isthmus_tasks::critical("proposer", run(raft, leads, received, on_refused)).spawn();
         Proposer { proposals }
     }
 
@@ -54,6 +69,7 @@ impl<E: Encode> Proposer<E> {
 
 async fn run<E: Encode>(
     raft: Raft,
+    leads: impl Fn() -> bool + Send + 'static,
     mut proposals: mpsc::UnboundedReceiver<E>,
     on_refused: impl FnOnce() + Send + 'static,
 ) {
@@ -96,13 +112,52 @@ async fn run<E: Encode>(
                         Err(_) => return on_refused(),
                     }
                 };
-                let Ok(answer) = raft.client_write_many(encoded).await else {
-                    return on_refused();
-                };
-                let accepted = answer.all(|answer| ready(matches!(answer, Ok(Ok(_)))));
-                answers.push(Box::pin(accepted));
+                // Later proposals wait, because they depend on these. The owner limits the wait by
+                // dropping the proposer.
+                loop {
+                    match append(&raft, &encoded).await {
+                        Outcome::Appended(committed) => break answers.push(committed),
+                        Outcome::LeaseExpired => tokio::time::sleep(RETRY_AFTER).await,
+                        Outcome::Refused => return on_refused(),
+                    }
+                    if proposals.is_closed() || !leads() {
+                        return on_refused();
+                    }
+                }
             }
         }
+    }
+}
+
+/// What openraft did with a batch of proposals.
+enum Outcome {
+    /// They are in the log. The future tells whether they were all committed.
+    Appended(BoxFuture<'static, bool>),
+    /// None is in the log, and this node still leads.
+    LeaseExpired,
+    Refused,
+}
+
+async fn append(raft: &Raft, batch: &[Proposal]) -> Outcome {
+    let Ok(mut answers) = raft.client_write_many(batch.to_vec()).await else {
+        return Outcome::Refused;
+    };
+    // openraft does not report an append. But it handles requests in order, and refuses a batch at
+    // once and as a whole, so any refusal has arrived when it answers the next request.
+    if raft.with_raft_state(|_| ()).await.is_err() {
+        return Outcome::Refused;
+    }
+    // Unconstrained, because a task that has used up its budget would not see the answer.
+    match unconstrained(answers.next()).now_or_never().flatten() {
+        None | Some(Ok(Ok(_))) => {
+            Outcome::Appended(Box::pin(answers.all(|answer| ready(matches!(answer, Ok(Ok(_)))))))
+        }
+        Some(Ok(Err(ClientWriteError::ForwardToLeader(refusal))))
+            if refusal.reason == ForwardReason::LeaseExpired =>
+        {
+            Outcome::LeaseExpired
+        }
+        Some(_) => Outcome::Refused,
     }
 }
 
