@@ -151,3 +151,18 @@ def test_a_script_gets_the_same_exit_codes_and_fields(tmp_path, upgraded):
         site.program = old if upgraded == "cli" else None
         after = run_script(old if upgraded == "broker" else binary(), site.restart())
     assert_kept(before, after)
+
+
+def test_filters_that_an_old_broker_would_ignore_change_no_permissions(tmp_path):
+    with old_site("9bf23afd", tmp_path) as site:
+        before = site.ask("GET", "permissions/%2F/guest")
+        url = f"http://127.0.0.1:{site.ports['http']}"
+        done = subprocess.run(
+            [binary(), "permissions", "--url", url, "create", "guest", "--publish", "a/#"],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 1, done
+        assert site.ask("GET", "permissions/%2F/guest") == before
+        assert "upgrade all nodes first" in done.stderr
