@@ -66,8 +66,9 @@ fn memory(snapshot: &Snapshot) -> Option<Finding> {
             About::Broker,
             "Publishers are blocked by a memory alarm",
             format!("The broker is using more than its limit of {limit}."),
-            "Let consumers catch up, or give the broker more memory. Publishing resumes \
-             automatically.",
+            "Let consumers catch up, or give the broker more memory. Publishing resumes when \
+             usage falls. If the queues are empty, partly received messages may hold the memory: \
+             close the publishers' connections.",
         )
     })
 }
