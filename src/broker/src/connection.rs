@@ -170,6 +170,7 @@ pub(crate) struct Connection {
     eof: bool,
     /// The socket ended before the session did.
     was_cut_off: bool,
+    has_published: bool,
     events: Vec<Event>,
     commands: Vec<Command>,
     /// Made for the first publish that is to be answered.
@@ -226,6 +227,7 @@ impl Connection {
             demand: Demand::Quiet,
             eof: false,
             was_cut_off: false,
+            has_published: false,
             events: Vec::new(),
             commands: Vec::new(),
             publishing: None,
@@ -561,6 +563,7 @@ impl Connection {
         };
         let Some(access) = &mut self.access else { return };
         let published = command.published();
+        self.has_published |= published.is_some();
         let charged = match &command {
             Command::Request(request) => Some(&request.batch),
             _ => published.map(|(_, batch)| batch),

@@ -12,6 +12,7 @@ use isthmus_model::{Table, Time, Token, Value};
 
 use crate::codec::frame::{self, Frame};
 use crate::codec::method::{self, Method};
+use crate::codec::publish::BASIC_PUBLISH;
 use crate::codec::table;
 use crate::fault::{Fault, ReplyCode};
 
@@ -35,8 +36,9 @@ pub(super) enum Phase {
     Entering { token: Token, deadline: Time },
     /// The connection is open.
     Running,
-    /// connection.close is sent; everything but close and close-ok is ignored.
-    Closing { deadline: Time },
+    /// connection.close is sent; everything but close and close-ok is ignored. If the close
+    /// `is_forced`, which is no fault of the client, a publish ends the wait for close-ok.
+    Closing { deadline: Time, is_forced: bool },
     /// The client has closed the connection, which is over. If several of its threads do so at
     /// once, each waits for an answer.
     Left,
@@ -424,7 +426,10 @@ impl Amqp091Session {
             return;
         }
         self.release_channels();
-        self.phase = Phase::Closing { deadline: self.now + self.config.close_timeout };
+        self.phase = Phase::Closing {
+            deadline: self.now + self.config.close_timeout,
+            is_forced: matches!(fault.code, ReplyCode::ConnectionForced),
+        };
         self.say_connection(class::AMQPMethod::Close(class::Close {
             reply_code: fault.code.number(),
             reply_text: fault.reply_text().into(),
@@ -444,7 +449,16 @@ impl Amqp091Session {
 
     /// Takes a frame that comes between connection.close and its close-ok.
     pub(super) fn frame_while_closing(&mut self, frame: &Frame<'_>) {
-        if frame.kind != frame::METHOD || frame.channel != 0 {
+        if frame.kind != frame::METHOD {
+            return;
+        }
+        if frame.channel != 0 {
+            // Log shippers never read: they would lose every message until a write fails.
+            if matches!(self.phase, Phase::Closing { is_forced: true, .. })
+                && method::ids(frame.payload) == Ok(BASIC_PUBLISH)
+            {
+                self.phase = Phase::Closed;
+            }
             return;
         }
         let close = self.peer.close_number();
@@ -528,7 +542,7 @@ impl Amqp091Session {
             | Phase::Tune { deadline }
             | Phase::Open { deadline }
             | Phase::Entering { deadline, .. }
-            | Phase::Closing { deadline } => deadline,
+            | Phase::Closing { deadline, .. } => deadline,
             Phase::Running => self.heartbeat.deadline().min(self.idle.deadline()),
             Phase::Left | Phase::Closed => Time::NEVER,
         }

@@ -21,6 +21,10 @@ const LAST_WORDS: Duration = Duration::from_secs(10);
 /// How long it gets to close the connection after that.
 const GOODBYE: Duration = Duration::from_secs(2);
 
+/// How much of that time a publisher gets if it keeps sending: about a round trip. One that never
+/// reads loses its messages until a write fails.
+const PUBLISHER_GOODBYE: Duration = Duration::from_millis(250);
+
 /// The engine answers this after all earlier requests.
 pub(super) const FLUSH: Token = Token(u64::MAX - 2);
 
@@ -192,17 +196,21 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Reads and discards until the client closes the connection.
+    /// Reads and discards until the client closes the connection, or a publisher sends too late.
     fn wait_for_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof {
             return Poll::Ready(());
         }
+        let is_late_publisher = self.has_published
+            && self.timer.as_ref().is_some_and(|timer| {
+                Instant::now() + GOODBYE >= timer.deadline() + PUBLISHER_GOODBYE
+            });
         let mut waste = [0; 4096];
         for _ in 0..ROUNDS_MAX {
             let mut buffer = ReadBuf::new(&mut waste);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {}
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() && !is_late_publisher => {}
                 Poll::Ready(_) => return Poll::Ready(()),
             }
         }

@@ -1,0 +1,90 @@
+"""Publishers that never read their socket, such as syslog-ng, notice a stop only by a failed write."""
+
+import contextlib
+import socket
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pika
+import pytest
+
+import rawamqp
+from broker import Broker
+from cluster import Cluster
+from helpers import PATIENCE_S, eventually, message_count
+from mqttclient import raw_connect
+from rawstomp import Stomp
+
+pytestmark = pytest.mark.heavy
+
+INTERVAL_S = 0.02
+# The broker discards for 250 ms. This leaves time for a handover on a busy machine.
+LOST_MAX = 1.5 / INTERVAL_S
+
+
+def amqp(broker: Broker) -> tuple[socket.socket, bytes]:
+    raw = rawamqp.Connection(broker.amqp)
+    raw.login()
+    raw.open_channel()
+    # The property flags, and delivery mode 2.
+    return raw.socket, rawamqp.publish(1, "amq.topic", "log", b"line", b"\x10\x00\x02")
+
+
+def stomp(broker: Broker) -> tuple[socket.socket, bytes]:
+    frame = b"SEND\ndestination:/topic/log\npersistent:true\n\nline\0"
+    return Stomp(broker.ports["stomp"]).socket, frame
+
+
+def mqtt(broker: Broker) -> tuple[socket.socket, bytes]:
+    stream = socket.create_connection(("127.0.0.1", broker.ports["mqtt"]), PATIENCE_S)
+    stream.sendall(raw_connect("shipper"))
+    assert stream.recv(4) == b"\x20\x02\x00\x00"
+    return stream, b"\x32\x0b\x00\x03log\x00\x01line"
+
+
+def ship(stream: socket.socket, message: bytes) -> int:
+    written, deadline = 0, time.monotonic() + 30
+    with stream, contextlib.suppress(OSError):
+        while time.monotonic() < deadline:
+            stream.sendall(message)
+            written += 1
+            time.sleep(INTERVAL_S)
+    return written
+
+
+def connect(broker: Broker) -> pika.BlockingConnection:
+    return pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp))
+
+
+def stored(broker: Broker) -> int:
+    with connect(broker) as connection:
+        return message_count(connection.channel(), "log")
+
+
+def lost(client: Callable, broker: Broker, disrupt: Callable[[], object], other: Broker) -> int:
+    with connect(broker) as connection:
+        channel = connection.channel()
+        channel.queue_delete("log")
+        channel.queue_declare("log", durable=True)
+        channel.queue_bind("log", "amq.topic", "log")
+    with ThreadPoolExecutor() as pool:
+        written = pool.submit(ship, *client(broker))
+        eventually(lambda: stored(broker) > 0)
+        disrupt()
+    return written.result() - stored(other)
+
+
+@pytest.mark.parametrize("client", [amqp, stomp, mqtt])
+def test_a_restart_loses_little(tmp_path: Path, client: Callable) -> None:
+    with Broker(tmp_path) as broker:
+        assert lost(client, broker, broker.restart, broker) < LOST_MAX
+
+
+def test_a_handover_and_a_stopping_standby_lose_little(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        leader = cluster.leader()
+        assert lost(amqp, leader, cluster.transfer, leader) < LOST_MAX
+        standby = cluster.standby()
+        assert lost(amqp, standby, standby.stop, cluster.leader()) < LOST_MAX
