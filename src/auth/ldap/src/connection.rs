@@ -1,7 +1,9 @@
 //! Connections to the LDAP servers.
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, SearchEntry};
@@ -19,6 +21,10 @@ const INVALID_DN_SYNTAX: u32 = 34;
 const INAPPROPRIATE_AUTHENTICATION: u32 = 48;
 const INVALID_CREDENTIALS: u32 = 49;
 
+/// After this long without a response, new connections begin with the next server. Waiting for the
+/// timeout would not do: the client, or its login's deadline, may cancel the request before.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
 /// The account of a connection.
 #[derive(Debug, Clone)]
 pub(crate) enum Credentials {
@@ -29,9 +35,39 @@ pub(crate) enum Credentials {
 /// Opens connections.
 pub(crate) struct Connector {
     servers: Vec<String>,
+    /// The index of the server that is tried first: the last one that responded.
+    preferred: Arc<AtomicUsize>,
     starttls: bool,
     tls: Arc<ClientConfig>,
     timeout: Duration,
+}
+
+/// A server's place in the order of attempts.
+struct Place {
+    index: usize,
+    next: usize,
+    preferred: Arc<AtomicUsize>,
+}
+
+impl Place {
+    fn prefer(&self) {
+        self.preferred.store(self.index, Ordering::Relaxed);
+    }
+
+    fn pass_over(&self) {
+        let order = Ordering::Relaxed;
+        self.preferred.compare_exchange(self.index, self.next, order, order).ok();
+    }
+
+    /// Awaits `request`, and passes the server over if it is slow.
+    async fn watch<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        if let Ok(response) = tokio::time::timeout(SLOW_AFTER, &mut request).await {
+            return response;
+        }
+        self.pass_over();
+        request.await
+    }
 }
 
 /// Why a connection cannot be used.
@@ -52,19 +88,27 @@ impl Connector {
         }
         Ok(Self {
             servers: config.servers.clone(),
+            preferred: Arc::default(),
             starttls: config.starttls,
             tls: Arc::new(tls(config.ca_file.as_deref())?),
             timeout: Duration::from_millis(config.timeout_ms),
         })
     }
 
-    /// Connects to the first server that is available, and logs in.
+    /// Connects to the first server that is available, beginning with the preferred one, and logs in.
     pub(crate) async fn open(&self, credentials: &Credentials) -> Result<Connection, OpenError> {
         let mut reasons = Vec::new();
-        for server in &self.servers {
-            let attempt = self.open_one(server, credentials);
-            match tokio::time::timeout(self.timeout, attempt).await {
-                Ok(Ok(ldap)) => return Ok(Connection { ldap, timeout: self.timeout }),
+        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.servers.len());
+        for index in (first..count).chain(0..first) {
+            let server = &self.servers[index];
+            let preferred = Arc::clone(&self.preferred);
+            let place = Place { index, next: (index + 1) % count, preferred };
+            let attempt = Box::pin(self.open_one(server, credentials));
+            match place.watch(tokio::time::timeout(self.timeout, attempt)).await {
+                Ok(Ok(ldap)) => {
+                    place.prefer();
+                    return Ok(Connection { ldap, place, timeout: self.timeout });
+                }
                 Ok(Err(OpenError::Refused)) => return Err(OpenError::Refused),
                 Ok(Err(OpenError::Unavailable(reason))) => {
                     tracing::warn!(server, reason, "LDAP server unavailable");
@@ -75,6 +119,7 @@ impl Connector {
                     reasons.push(format!("{server}: no response in time"));
                 }
             }
+            place.pass_over();
         }
         Err(OpenError::Unavailable(reasons.join("; ")))
     }
@@ -116,6 +161,7 @@ impl Connector {
 /// A connection that has logged in.
 pub(crate) struct Connection {
     ldap: Ldap,
+    place: Place,
     timeout: Duration,
 }
 
@@ -132,7 +178,11 @@ impl Connection {
         let search =
             self.ldap.with_timeout(self.timeout).search(base, scope, filter, vec![attribute]);
         let ldap3::SearchResult(entries, result) =
-            search.await.map_err(|error| failed(error.to_string()))?;
+            self.place.watch(search).await.map_err(|error| {
+                self.place.pass_over();
+                failed(error.to_string())
+            })?;
+        self.place.prefer();
         match result.rc {
             0 => Ok(entries
                 .into_iter()
