@@ -206,6 +206,12 @@ pub trait Access: Send {
         false
     }
 
+    /// Whether the last check failed because the backend no longer accepts the user's login. The
+    /// error is temporary, since a new login may succeed, but consumers must end.
+    fn is_login_stale(&self) -> bool {
+        false
+    }
+
     /// Whether every publish would be allowed, so that none need be looked at.
     fn writes_everything(&mut self) -> bool;
 

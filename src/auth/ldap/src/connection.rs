@@ -16,10 +16,12 @@ use crate::error::{ConfigError, Error};
 use crate::secret::Secret;
 
 /// Result codes of RFC 4511 appendix A.
+const CONSTRAINT_VIOLATION: u32 = 19;
 const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_DN_SYNTAX: u32 = 34;
 const INAPPROPRIATE_AUTHENTICATION: u32 = 48;
 const INVALID_CREDENTIALS: u32 = 49;
+const UNWILLING_TO_PERFORM: u32 = 53;
 
 /// After this long without a response, new connections begin with the next server. Waiting for the
 /// timeout would not do: the client, or its login's deadline, may cancel the request before.
@@ -150,7 +152,10 @@ impl Connector {
                 INVALID_CREDENTIALS
                 | INAPPROPRIATE_AUTHENTICATION
                 | INVALID_DN_SYNTAX
-                | NO_SUCH_OBJECT => return Err(OpenError::Refused),
+                | NO_SUCH_OBJECT
+                // 389 Directory Server's codes for locked and disabled accounts.
+                | CONSTRAINT_VIOLATION
+                | UNWILLING_TO_PERFORM => return Err(OpenError::Refused),
                 _ => return Err(OpenError::Unavailable(result.to_string())),
             }
         }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use isthmus_pattern::Pattern;
 use ldap3::ldap_escape;
 
-use crate::config::Config;
+use crate::config::{Bind, Config};
 use crate::connection::{Connection, Connector, Credentials, OpenError};
 use crate::error::Error;
 use crate::query::{Group, Operand, Query, Scope};
@@ -40,6 +40,16 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Whether the server has answered a search.
+    pub(crate) fn has_searched(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// Whether the entry exists and may be read.
+    pub(crate) async fn exists(&mut self, dn: &str) -> Result<bool, Error> {
+        Ok(!self.search(dn, ldap3::Scope::Base, "(objectClass=*)", "1.1").await?.is_empty())
+    }
+
     /// Answers a query.
     pub(crate) fn ask<'b>(
         &'b mut self,
@@ -55,11 +65,7 @@ impl<'a> Evaluator<'a> {
                     Ok(!self.search(&dn, ldap3::Scope::Base, &filter, "1.1").await?.is_empty())
                 }
                 Query::InGroupNested(group) => self.in_group_nested(group, values).await,
-                Query::Exists(dn) => {
-                    let dn = fill(dn, values, Escape::Dn);
-                    let found = self.search(&dn, ldap3::Scope::Base, "(objectClass=*)", "1.1");
-                    Ok(!found.await?.is_empty())
-                }
+                Query::Exists(dn) => self.exists(&fill(dn, values, Escape::Dn)).await,
                 Query::Equals([left, right]) => {
                     let left = self.operand(left, values, Escape::Plain).await?;
                     let right = self.operand(right, values, Escape::Plain).await?;
@@ -162,10 +168,13 @@ impl<'a> Evaluator<'a> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connector.open(&self.credentials).await.map_err(|error| match error {
-                OpenError::Refused => Error::ServiceAccount(match &self.credentials {
-                    Credentials::Anonymous => String::new(),
-                    Credentials::Account { dn, .. } => dn.clone(),
-                }),
+                OpenError::Refused => match &self.credentials {
+                    Credentials::Anonymous => Error::ServiceAccount(String::new()),
+                    Credentials::Account { dn, .. } if self.config.other_bind == Bind::AsUser => {
+                        Error::Refused(dn.clone())
+                    }
+                    Credentials::Account { dn, .. } => Error::ServiceAccount(dn.clone()),
+                },
                 OpenError::Unavailable(reason) => Error::Unavailable(reason),
             })?,
         };

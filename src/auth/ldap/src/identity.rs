@@ -1,11 +1,12 @@
 //! Permissions of users who have logged in.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::config::Bind;
 use crate::connection::Credentials;
 use crate::directory::Shared;
 use crate::error::Error;
@@ -66,6 +67,8 @@ pub struct Identity {
     credentials: Credentials,
     shared: Arc<Shared>,
     answers: Mutex<HashMap<Question, (Instant, bool)>>,
+    /// Whether the first query's account could read the user's entry.
+    was_visible: OnceLock<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -93,7 +96,15 @@ impl Identity {
         credentials: Credentials,
         shared: Arc<Shared>,
     ) -> Self {
-        Self { user, dn, tags, credentials, shared, answers: Mutex::default() }
+        Self {
+            user,
+            dn,
+            tags,
+            credentials,
+            shared,
+            answers: Mutex::default(),
+            was_visible: OnceLock::new(),
+        }
     }
 
     /// Whether the user has access to the virtual host.
@@ -182,6 +193,25 @@ impl Identity {
         Values { username: &self.user, user_dn: &self.dn, ..Values::default() }
     }
 
+    /// Fails if the user's entry was deleted: groups can still list it. Queries that bind as the user
+    /// need no such check.
+    async fn check_entry(&self, evaluator: &mut Evaluator<'_>) -> Result<(), Error> {
+        // Active Directory's user principal names are no entries.
+        let is_readable = self.dn.contains('=') && self.was_visible.get() != Some(&false);
+        if self.shared.config.other_bind == Bind::AsUser || !is_readable {
+            return Ok(());
+        }
+        let exists = match evaluator.exists(&self.dn).await {
+            // Some servers hide entries with an error.
+            Err(_) if self.was_visible.get().is_none() => return Ok(()),
+            exists => exists?,
+        };
+        if *self.was_visible.get_or_init(|| exists) && !exists {
+            return Err(Error::NoSuchUser(self.user.clone()));
+        }
+        Ok(())
+    }
+
     async fn answer(
         &self,
         question: Question,
@@ -204,7 +234,10 @@ impl Identity {
             self.credentials.clone(),
             None,
         );
-        let answer = evaluator.ask(query, values).await;
+        let mut answer = evaluator.ask(query, values).await;
+        if evaluator.has_searched() && matches!(answer, Ok(true)) {
+            answer = self.check_entry(&mut evaluator).await.map(|()| true);
+        }
         evaluator.close().await;
         let answer = answer?;
         if !max_age.is_zero() {

@@ -12,7 +12,7 @@ use isthmus_model::{Action, ExchangeKind};
 
 use crate::admission::{Admission, LoginClass};
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
-use crate::remote::{self, Authority, Failure, Question};
+use crate::remote::{self, Authority, Failure, FailureKind, Question};
 use crate::{CertificateName, SharedDirectory};
 
 /// Concurrent logins. Fewer than the service's requests, which leaves room for permission checks.
@@ -179,7 +179,7 @@ impl Authority for Identity {
         }
         match self.shared.service.ask(endpoint, &parameters).await {
             Ok(verdict) => Ok(matches!(verdict, Verdict::Allow(_))),
-            Err(error) => Err(Failure { why: error.to_string(), is_outage: true }),
+            Err(error) => Err(Failure { why: error.to_string(), kind: FailureKind::Outage }),
         }
     }
 

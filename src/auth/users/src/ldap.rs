@@ -13,7 +13,7 @@ use isthmus_model::Action;
 use crate::SharedDirectory;
 use crate::admission::{Admission, LoginClass};
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
-use crate::remote::{self, Authority, Failure, Question};
+use crate::remote::{self, Authority, Failure, FailureKind, Question};
 
 /// Concurrent logins. Each opens a connection to the LDAP server, which a flood of logins must not
 /// overload.
@@ -60,6 +60,15 @@ impl Backend for Ldap {
 fn refusal(error: &Error) -> Refusal {
     let kind = if error.is_refusal() { RefusalKind::Unknown } else { RefusalKind::Unavailable };
     Refusal { why: error.to_string(), kind }
+}
+
+fn failure(error: &Error) -> Failure {
+    let kind = match error {
+        error if error.is_outage() => FailureKind::Outage,
+        error if error.is_refusal() => FailureKind::StaleLogin,
+        _ => FailureKind::InvalidQuery,
+    };
+    Failure { why: error.to_string(), kind }
 }
 
 async fn log_in(
@@ -146,7 +155,7 @@ impl Authority for Identity {
                 self.allows_topic(permission(*action), vhost, exchange, key, client).await
             }
         };
-        answer.map_err(|error| Failure { why: error.to_string(), is_outage: error.is_outage() })
+        answer.map_err(|error| failure(&error))
     }
 
     fn cache_lifetime(&self) -> Duration {

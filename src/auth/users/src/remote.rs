@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::{Access, Denied, Entering};
-use isthmus_model::{Action, Resource};
+use isthmus_model::{Action, CommandError, Resource};
 use isthmus_pattern::NameSet;
 use parking_lot::Mutex;
 
@@ -20,6 +20,10 @@ const ANSWERS_MAX: usize = 1024;
 /// The shortest interval at which open consumers are checked again, however short the cache is.
 const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
+/// How long after its expiry a cached permission counts as in use. An older one may have been
+/// revoked long ago, and an outage must not restore it.
+const IN_USE_FOR: Duration = Duration::from_secs(300);
+
 /// A permission check in a virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Question {
@@ -31,11 +35,33 @@ pub(crate) enum Question {
     Topic(Action, Box<str>, Box<str>),
 }
 
-/// Why a question has no answer. Access is refused either way.
+/// Why a question has no answer.
 pub(crate) struct Failure {
     pub(crate) why: String,
-    /// Whether the client is told to retry.
-    pub(crate) is_outage: bool,
+    pub(crate) kind: FailureKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// The server is unavailable. Permissions that are in use stay valid.
+    Outage,
+    /// The server no longer accepts the user, or the password that it logged in with.
+    StaleLogin,
+    /// The configured query cannot be evaluated, which denies access.
+    InvalidQuery,
+}
+
+impl FailureKind {
+    /// What it means for a command. Temporary errors make the client reconnect.
+    fn decision(self) -> Result<bool, CommandError> {
+        match self {
+            FailureKind::Outage => Err(backend::unavailable()),
+            FailureKind::StaleLogin => Err(CommandError::Unavailable(
+                "the user was removed or its password has changed: log in again".to_owned(),
+            )),
+            FailureKind::InvalidQuery => Ok(false),
+        }
+    }
 }
 
 /// Decides what one user may do.
@@ -69,10 +95,22 @@ pub(crate) trait Authority: Send + Sync + 'static {
 
 #[derive(Clone, Copy)]
 struct Answer {
-    /// `None` if the server is unavailable.
-    allowed: Option<bool>,
-    /// `None` if the request failed: the next command asks again.
-    at: Option<Instant>,
+    allowed: Result<bool, FailureKind>,
+    at: Instant,
+    /// It is only kept for an outage.
+    is_expired: bool,
+}
+
+impl Answer {
+    /// After a failure, the next command asks again.
+    fn is_fresh(&self, lifetime: Duration) -> bool {
+        self.allowed.is_ok() && self.at.elapsed() < lifetime
+    }
+
+    /// Whether it stays valid if the server is unavailable.
+    fn outlasts_outage(&self, lifetime: Duration) -> bool {
+        self.allowed == Ok(true) && self.at.elapsed() < lifetime.saturating_add(IN_USE_FOR)
+    }
 }
 
 /// A user in a virtual host; shared with the requests in progress, which add their answers.
@@ -86,17 +124,25 @@ struct Subject<A> {
 
 impl<A: Authority> Subject<A> {
     /// Asks the server and caches its answer.
-    async fn ask(&self, client: &str, question: Question) -> Option<bool> {
-        let answer = match self.authority.ask(&self.vhost, client, &question).await {
-            Ok(allowed) => Answer { allowed: Some(allowed), at: Some(Instant::now()) },
-            Err(Failure { why: error, is_outage }) => {
-                let (user, vhost) = (self.user.escape_debug(), self.vhost.escape_debug());
-                tracing::warn!(%user, %vhost, %error, "{} failed; access refused", A::NAME);
-                Answer { allowed: (!is_outage).then_some(false), at: None }
+    async fn ask(&self, client: &str, question: Question) -> Result<bool, FailureKind> {
+        let result = self.authority.ask(&self.vhost, client, &question).await;
+        let mut answers = self.answers.lock();
+        let allowed = result.or_else(|Failure { why: error, kind }| {
+            let (user, vhost) = (self.user.escape_debug(), self.vhost.escape_debug());
+            let lifetime = self.authority.cache_lifetime();
+            let is_in_use = answers.get(&question).is_some_and(|it| it.outlasts_outage(lifetime));
+            if kind == FailureKind::Outage && is_in_use {
+                tracing::debug!(%user, %vhost, %error, "{} failed; permission kept", A::NAME);
+                return Ok(true);
             }
-        };
-        self.answers.lock().insert(question, answer);
-        answer.allowed
+            tracing::warn!(%user, %vhost, %error, "{} failed; access refused", A::NAME);
+            if kind == FailureKind::StaleLogin {
+                answers.clear();
+            }
+            Err(kind)
+        });
+        answers.insert(question, Answer { allowed, at: Instant::now(), is_expired: false });
+        allowed
     }
 }
 
@@ -111,11 +157,18 @@ pub(crate) fn enter<A: Authority>(
     let subject =
         Arc::new(Subject { directory, authority, user, vhost, answers: Mutex::default() });
     Box::pin(async move {
-        if !subject.ask("", Question::Vhost).await.ok_or_else(backend::unavailable)? {
+        if !subject.ask("", Question::Vhost).await.or_else(FailureKind::decision)? {
             return Err(backend::vhost_refused(&subject.user, &subject.vhost));
         }
         let (client, checked_at) = (Arc::default(), Instant::now());
-        let access = RemoteAccess { subject, client, lifetime, is_asking: false, checked_at };
+        let access = RemoteAccess {
+            subject,
+            client,
+            lifetime,
+            is_asking: false,
+            is_login_stale: false,
+            checked_at,
+        };
         Ok(Box::new(access) as Box<dyn Access>)
     })
 }
@@ -129,6 +182,8 @@ struct RemoteAccess<A> {
     /// A command waits for answers. Until it is decided, none expires: a command that needs several
     /// would otherwise ask for ever.
     is_asking: bool,
+    /// Whether the last answer was [`FailureKind::StaleLogin`].
+    is_login_stale: bool,
     /// When open consumers were last checked.
     checked_at: Instant,
 }
@@ -138,22 +193,22 @@ impl<A: Authority> RemoteAccess<A> {
     fn ask(&mut self, question: Question) -> Result<bool, Denied> {
         let known = self.subject.answers.lock().get(&question).copied();
         if let Some(answer) = known
-            && (self.is_asking || self.is_fresh(&answer))
+            && (self.is_asking && !answer.is_expired || answer.is_fresh(self.lifetime))
         {
-            return answer.allowed.ok_or_else(|| backend::unavailable().into());
+            self.is_login_stale = answer.allowed == Err(FailureKind::StaleLogin);
+            return Ok(answer.allowed.or_else(FailureKind::decision)?);
         }
         if !std::mem::replace(&mut self.is_asking, true) {
             // Nothing expires from here on, so what has expired must not be found.
-            self.subject.answers.lock().retain(|_, answer| self.is_fresh(answer));
+            self.subject.answers.lock().retain(|_, answer| {
+                answer.is_expired = !answer.is_fresh(self.lifetime);
+                !answer.is_expired || answer.outlasts_outage(self.lifetime)
+            });
         }
         let (subject, client) = (Arc::clone(&self.subject), Arc::clone(&self.client));
         Err(Denied::Pending(Box::pin(async move {
-            subject.ask(&client, question).await;
+            subject.ask(&client, question).await.ok();
         })))
-    }
-
-    fn is_fresh(&self, answer: &Answer) -> bool {
-        answer.at.is_some_and(|at| at.elapsed() < self.lifetime)
     }
 
     fn refused(&self, action: Action, what: &str) -> Denied {
@@ -210,6 +265,10 @@ impl<A: Authority> Access for RemoteAccess<A> {
         is_due
     }
 
+    fn is_login_stale(&self) -> bool {
+        self.is_login_stale
+    }
+
     fn writes_everything(&mut self) -> bool {
         self.subject.authority.writes_everything()
     }
@@ -226,6 +285,9 @@ impl<A: Authority> Access for RemoteAccess<A> {
             return;
         }
         let mut answers = self.subject.answers.lock();
+        if answers.len() > ANSWERS_MAX {
+            answers.retain(|_, answer| !answer.is_expired);
+        }
         if answers.len() > ANSWERS_MAX {
             answers.clear();
         }

@@ -100,6 +100,10 @@ impl Access for AtDelivery {
         self.access.take_recheck_due()
     }
 
+    fn is_login_stale(&self) -> bool {
+        self.access.is_login_stale()
+    }
+
     fn writes_everything(&mut self) -> bool {
         self.access.writes_everything()
     }

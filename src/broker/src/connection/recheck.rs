@@ -82,7 +82,9 @@ impl Connection {
             match (error, next) {
                 (None, _) => {}
                 // An outage of the backend revokes nothing.
-                (Some(error), _) if error.is_temporary() => return None,
+                (Some(error), _) if error.is_temporary() && !access.is_login_stale() => {
+                    return None;
+                }
                 (Some(_), Use::Queue(Action::Configure, name)) => {
                     let change = TopologyChange::ForgetSendTarget { name: name.clone() };
                     self.commands.push(Command::Topology { token: Token::SILENT, change });
