@@ -145,8 +145,8 @@ struct Current {
 }
 
 impl Keys {
-    /// Reads a file at once; an address is asked when the first token arrives, since the provider
-    /// may start later than the broker.
+    /// Reads a file at once; an address is asked later, since the provider may start after the
+    /// broker.
     pub(crate) fn new(config: &Config) -> Result<Self, KeysError> {
         let min_interval = Duration::from_secs(config.min_refresh_seconds);
         let mut attempt = Attempt::default();
@@ -207,6 +207,16 @@ impl Keys {
         self.known()
     }
 
+    /// Loads the keys if they are old or the last refresh has failed. It does not count towards
+    /// `min_refresh_seconds`, so it never delays the refresh for a token with a new key.
+    pub(crate) async fn refresh_if_due(&self) {
+        let mut attempt = self.attempt.lock().await;
+        let is_old = self.current.read().at.is_none_or(|at| at.elapsed() >= self.max_age);
+        if is_old || self.last_error().is_some() {
+            self.load(&mut attempt).await;
+        }
+    }
+
     /// Why the last refresh failed, if it did.
     pub(crate) fn last_error(&self) -> Option<String> {
         self.current.read().last_error.clone()
@@ -220,13 +230,19 @@ impl Keys {
         })
     }
 
-    /// Loads the keys again, unless that was just done. If it fails, the current keys stay.
+    /// Loads the keys again, unless that was just done.
     async fn refresh(&self) {
         let mut attempt = self.attempt.lock().await;
         if attempt.at.is_some_and(|at| at.elapsed() < self.min_interval) {
             return;
         }
         attempt.at = Some(Instant::now());
+        self.load(&mut attempt).await;
+    }
+
+    /// If it fails, the current keys stay.
+    async fn load(&self, attempt: &mut Attempt) {
+        let began = Instant::now();
         let result = match &self.source {
             Source::File(path) => {
                 let (path, stamp) = (path.clone(), attempt.stamp);
@@ -242,7 +258,7 @@ impl Keys {
         match result {
             Ok(Ok((stamp, keys))) => {
                 attempt.stamp = Some(stamp);
-                current.at = attempt.at;
+                current.at = Some(began);
                 current.last_error = None;
                 if let Some(keys) = keys {
                     tracing::info!(keys = keys.keys.len(), "loaded the keys for access tokens");

@@ -1,7 +1,7 @@
 //! Verifies tokens.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use jsonwebtoken::{Header, Validation, decode, decode_header};
 use serde_json::{Map, Value};
@@ -29,7 +29,7 @@ impl std::fmt::Debug for Verifier {
 
 impl Verifier {
     /// Creates a verifier. Reads the JWKS file and the CA file, which blocks; keys at a URL are
-    /// fetched when the first token arrives.
+    /// fetched by [`Verifier::keep_keys_fresh`], or when the first token arrives.
     ///
     /// # Errors
     /// Contradictory settings, and files that cannot be read.
@@ -37,6 +37,15 @@ impl Verifier {
         config.validate()?;
         let keys = Arc::new(Keys::new(&config)?);
         Ok(Self { config, keys })
+    }
+
+    /// Loads and refreshes the keys for as long as it is polled, so that a node which has seen no
+    /// token has them during an outage of the provider.
+    pub async fn keep_keys_fresh(&self) {
+        loop {
+            self.keys.refresh_if_due().await;
+            tokio::time::sleep(Duration::from_secs(self.config.min_refresh_seconds.max(1))).await;
+        }
     }
 
     /// Verifies a token. Fetches keys if the token's key is unknown, at most every

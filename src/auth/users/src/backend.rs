@@ -14,6 +14,9 @@ use crate::{LoginClass, SharedDirectory};
 /// A login in progress: resolves to the user, or to why the backend refused.
 pub type Attempt = Pin<Box<dyn Future<Output = Result<Arc<dyn User>, Refusal>> + Send>>;
 
+/// A backend's background work.
+pub type Maintenance = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// A source of users: the broker's own, an OAuth 2.0 provider, an LDAP directory.
 pub trait Backend: Send + Sync + 'static {
     /// Its name in the configuration and in the log.
@@ -28,6 +31,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Verifies `credentials` of the client at `peer`. Dropping the attempt cancels it.
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt;
+
+    /// What every node runs to be ready for logins, also a standby.
+    fn maintenance(&self) -> Option<Maintenance> {
+        None
+    }
 }
 
 /// Why a backend refused a client. Goes to the log, so it contains no secrets.

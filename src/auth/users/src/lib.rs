@@ -46,7 +46,7 @@ pub use access::Access;
 pub use access_key::{AccessKey, AccessKeys, DEFAULT_ACCESS_KEY, StoredAccessKey};
 pub use admission::LoginClass;
 pub use authenticator::{Authenticator, Rehashed, StartError};
-pub use backend::{Attempt, Backend, Refusal, RefusalKind};
+pub use backend::{Attempt, Backend, Maintenance, Refusal, RefusalKind};
 pub use devices::Devices;
 pub use directory::{Directory, SharedDirectory};
 pub use http::Http;

@@ -49,6 +49,17 @@ impl Logins {
         Logins { devices: Some(Arc::new(devices)), ..self }
     }
 
+    /// Runs the backends' background work for as long as it is polled.
+    pub async fn maintain(self: Arc<Self>) {
+        let mut tasks = tokio::task::JoinSet::new();
+        for backend in self.backends.iter() {
+            if let Some(work) = backend.maintenance() {
+                tasks.spawn(work);
+            }
+        }
+        tasks.join_all().await;
+    }
+
     /// The same backends, with the login queue of the management API.
     #[must_use]
     pub fn for_management(&self) -> Logins {

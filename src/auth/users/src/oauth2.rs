@@ -12,7 +12,7 @@ use isthmus_oauth2::{Error, Grant, Permission, Verifier};
 use isthmus_pattern::NameSet;
 
 use crate::access::refused_action;
-use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
+use crate::backend::{self, Attempt, Backend, Maintenance, Refusal, RefusalKind};
 use crate::wildcards::wildcard_read;
 use crate::{LoginClass, SharedDirectory};
 
@@ -52,6 +52,11 @@ impl Backend for OAuth2 {
             let user = verify(verifier, directory, &token.0).await;
             user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| refusal(&error))
         })
+    }
+
+    fn maintenance(&self) -> Option<Maintenance> {
+        let verifier = Arc::clone(&self.verifier);
+        Some(Box::pin(async move { verifier.keep_keys_fresh().await }))
     }
 }
 

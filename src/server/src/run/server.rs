@@ -162,6 +162,9 @@ impl Server {
             logins.clone().store_rehashed(Arc::clone(&api))
         })
         .spawn_in(&mut background);
+        let logins = Arc::clone(&users.logins);
+        isthmus_tasks::restarting("auth-backends", move || Arc::clone(&logins).maintain())
+            .spawn_in(&mut background);
         let mut server = Server {
             cloudwatch: resources.cloudwatch.map(|to| Exporter::new(to, broker.inner().clone())),
             config,
