@@ -111,7 +111,7 @@ peers-devices: build $(PYTHON_LIBS)
 peers-clients: build sql $(PYTHON_LIBS)
 	$(APT) default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto \
 	  mosquitto-clients g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp rabbitmq-server nagios-plugins-rabbitmq \
-	  libbtm-java libgeronimo-jta-1.2-spec-java php-cli php-stomp libnet-stomp-perl ruby-stomp
+	  libbtm-java libgeronimo-jta-1.2-spec-java php-cli php-stomp libnet-stomp-perl ruby-stomp slapd ldap-utils
 	$(PYTEST_ON_HOST) -n 3 -m 'clients and ($(CLIENTS)) and not reference'
 peers-reference: peers-clients
 	$(APT) activemq libjettison-java libxstream-java

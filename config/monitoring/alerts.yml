@@ -477,6 +477,13 @@ groups:
         annotations:
           summary: "Clients reconnect in a loop, or open and close many connections per second"
           description: *details
+      - alert: IsthmusAuthBackendFailing
+        expr: isthmus_findings{kind="auth_backend", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "An authentication backend (LDAP, OAuth 2.0 or HTTP) is failing"
+          description: *details
       - alert: IsthmusLoginsFailing
         expr: isthmus_findings{kind="failed_logins", severity!="note"} > 0
         for: 10m

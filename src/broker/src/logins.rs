@@ -84,6 +84,19 @@ struct Counts {
     sources: VecDeque<LoginSource>,
 }
 
+impl Counts {
+    fn add_to_protocol(&mut self, protocol: &'static str, has_succeeded: bool) {
+        match self.by_protocol.iter_mut().find(|(known, _)| *known == protocol) {
+            Some((_, count)) => count.add(has_succeeded),
+            None => {
+                let mut count = LoginCount::default();
+                count.add(has_succeeded);
+                self.by_protocol.push((protocol, count));
+            }
+        }
+    }
+}
+
 impl LoginCounts {
     /// Counts a login.
     pub fn count(&self, protocol: &'static str, address: IpAddr, user: &str, has_succeeded: bool) {
@@ -91,14 +104,7 @@ impl LoginCounts {
             self.failures.count(address, user, None, Instant::now());
         }
         let mut counts = self.counts.lock();
-        match counts.by_protocol.iter_mut().find(|(known, _)| *known == protocol) {
-            Some((_, count)) => count.add(has_succeeded),
-            None => {
-                let mut count = LoginCount::default();
-                count.add(has_succeeded);
-                counts.by_protocol.push((protocol, count));
-            }
-        }
+        counts.add_to_protocol(protocol, has_succeeded);
         if has_succeeded && counts.by_source.is_empty() {
             return;
         }
@@ -117,6 +123,12 @@ impl LoginCounts {
         }
         counts.sources.push_back(source.clone());
         counts.by_source.entry(source).or_default().add(false);
+    }
+
+    /// Counts a login that failed because a backend is down. The client is not at fault, so it is
+    /// not listed as a source.
+    pub fn count_unverified(&self, protocol: &'static str) {
+        self.counts.lock().add_to_protocol(protocol, false);
     }
 
     /// Counts the end of a connection that had logged in.

@@ -1,6 +1,7 @@
 //! Permissions of users who have logged in.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -69,6 +70,7 @@ pub struct Identity {
     answers: Mutex<HashMap<Question, (Instant, bool)>>,
     /// Whether the first query's account could read the user's entry.
     was_visible: OnceLock<bool>,
+    server_answers: AtomicU64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -104,6 +106,7 @@ impl Identity {
             shared,
             answers: Mutex::default(),
             was_visible: OnceLock::new(),
+            server_answers: AtomicU64::new(0),
         }
     }
 
@@ -183,6 +186,12 @@ impl Identity {
         self.shared.config.topic_access_query.constant()
     }
 
+    /// How many answers came from the server, and not from the cache or the configuration alone.
+    #[must_use]
+    pub fn server_answers(&self) -> u64 {
+        self.server_answers.load(Ordering::Relaxed)
+    }
+
     /// How long answers are cached.
     #[must_use]
     pub fn cache_lifetime(&self) -> Duration {
@@ -238,6 +247,7 @@ impl Identity {
         if evaluator.has_searched() && matches!(answer, Ok(true)) {
             answer = self.check_entry(&mut evaluator).await.map(|()| true);
         }
+        self.server_answers.fetch_add(evaluator.has_searched().into(), Ordering::Relaxed);
         evaluator.close().await;
         let answer = answer?;
         if !max_age.is_zero() {

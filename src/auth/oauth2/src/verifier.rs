@@ -48,6 +48,12 @@ impl Verifier {
         }
     }
 
+    /// Why the last refresh of the keys failed, if it did.
+    #[must_use]
+    pub fn refresh_error(&self) -> Option<String> {
+        self.keys.last_error()
+    }
+
     /// Verifies a token. Fetches keys if the token's key is unknown, at most every
     /// `min_refresh_seconds`. Needs a Tokio runtime.
     ///

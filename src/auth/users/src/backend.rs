@@ -9,7 +9,7 @@ use isthmus_broker::{Limits, Peer, Rates, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
 
-use crate::{LoginClass, SharedDirectory};
+use crate::{LoginClass, Outage, SharedDirectory};
 
 /// A login in progress: resolves to the user, or to why the backend refused.
 pub type Attempt = Pin<Box<dyn Future<Output = Result<Arc<dyn User>, Refusal>> + Send>>;
@@ -31,6 +31,16 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Verifies `credentials` of the client at `peer`. Dropping the attempt cancels it.
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt;
+
+    /// Whether it depends on another server.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// Why it keeps failing on this node, if it does.
+    fn outage(&self) -> Option<Outage> {
+        None
+    }
 
     /// What every node runs to be ready for logins, also a standby.
     fn maintenance(&self) -> Option<Maintenance> {

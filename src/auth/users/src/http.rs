@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use isthmus_auth_http::{Endpoint, Service, Verdict};
+use isthmus_auth_http::{Endpoint, Service, Unavailable, Verdict};
 use isthmus_broker::{Entering, ExchangeKinds, Limits, Login, Peer, User};
 use isthmus_contract::{Credentials, Secret};
 use isthmus_model::{Action, ExchangeKind};
 
 use crate::admission::{Admission, LoginClass};
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
+use crate::outage::{Availability, Impact, Outage};
 use crate::remote::{self, Authority, Failure, FailureKind, Question};
 use crate::{CertificateName, SharedDirectory};
 
@@ -29,6 +30,25 @@ struct Shared {
     cache: Duration,
     admission: Admission,
     exchanges: ArcSwapOption<ExchangeKinds>,
+    logins: Availability,
+    permissions: Availability,
+}
+
+impl Shared {
+    async fn ask(
+        &self,
+        endpoint: Endpoint,
+        parameters: &[(&str, &str)],
+    ) -> Result<Verdict, Unavailable> {
+        let availability =
+            if endpoint == Endpoint::User { &self.logins } else { &self.permissions };
+        let verdict = availability.watch(self.service.ask(endpoint, parameters)).await;
+        match &verdict {
+            Ok(_) => availability.answered(),
+            Err(error) => availability.failed(&error.to_string()),
+        }
+        verdict
+    }
 }
 
 impl Http {
@@ -40,7 +60,16 @@ impl Http {
         certificate_name: CertificateName,
     ) -> Http {
         let (admission, exchanges) = (Admission::new(LOGINS_MAX), ArcSwapOption::empty());
-        Http(Arc::new(Shared { service, directory, certificate_name, cache, admission, exchanges }))
+        Http(Arc::new(Shared {
+            service,
+            directory,
+            certificate_name,
+            cache,
+            admission,
+            exchanges,
+            logins: Availability::default(),
+            permissions: Availability::default(),
+        }))
     }
 
     /// Tells it which exchanges are topic exchanges. Until then it takes all for such.
@@ -52,6 +81,15 @@ impl Http {
 impl Backend for Http {
     fn name(&self) -> &'static str {
         "http"
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    fn outage(&self) -> Option<Outage> {
+        let Shared { logins, permissions, .. } = &*self.0;
+        logins.outage(Impact::Logins).or_else(|| permissions.outage(Impact::Permissions))
     }
 
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt {
@@ -84,7 +122,7 @@ async fn log_in(
     if let Some(target) = &peer.login_target {
         parameters.extend([("vhost", &*target.vhost), ("client_id", &*target.client)]);
     }
-    let verdict = shared.service.ask(Endpoint::User, &parameters).await;
+    let verdict = shared.ask(Endpoint::User, &parameters).await;
     match verdict {
         Ok(Verdict::Allow(tags)) => {
             Ok(Arc::new(HttpUser(Arc::new(Identity { name, tags, peer, shared }))))
@@ -177,7 +215,7 @@ impl Authority for Identity {
         if !client.is_empty() {
             parameters.push((client_parameter, client));
         }
-        match self.shared.service.ask(endpoint, &parameters).await {
+        match self.shared.ask(endpoint, &parameters).await {
             Ok(verdict) => Ok(matches!(verdict, Verdict::Allow(_))),
             Err(error) => Err(Failure { why: error.to_string(), kind: FailureKind::Outage }),
         }

@@ -13,6 +13,7 @@ use isthmus_model::Action;
 use crate::SharedDirectory;
 use crate::admission::{Admission, LoginClass};
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
+use crate::outage::{Availability, Impact, Outage};
 use crate::remote::{self, Authority, Failure, FailureKind, Question};
 
 /// Concurrent logins. Each opens a connection to the LDAP server, which a flood of logins must not
@@ -28,19 +29,31 @@ struct Shared {
     ldap: Directory,
     directory: SharedDirectory,
     admission: Admission,
+    logins: Availability,
+    permissions: Availability,
 }
 
 impl Ldap {
     /// Users of `ldap`; limits are those of `directory`.
     pub fn new(ldap: Directory, directory: SharedDirectory) -> Ldap {
         let admission = Admission::new(LOGINS_MAX);
-        Ldap { shared: Arc::new(Shared { ldap, directory, admission }) }
+        let (logins, permissions) = (Availability::default(), Availability::default());
+        Ldap { shared: Arc::new(Shared { ldap, directory, admission, logins, permissions }) }
     }
 }
 
 impl Backend for Ldap {
     fn name(&self) -> &'static str {
         "ldap"
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    fn outage(&self) -> Option<Outage> {
+        let Shared { logins, permissions, .. } = &*self.shared;
+        logins.outage(Impact::Logins).or_else(|| permissions.outage(Impact::Permissions))
     }
 
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt {
@@ -79,7 +92,14 @@ async fn log_in(
     address: IpAddr,
 ) -> Result<LdapUser, Error> {
     let _permit = shared.admission.acquire(class, address).await;
-    let identity = Arc::new(shared.ldap.login(user, password).await?);
+    let result = shared.logins.watch(Box::pin(shared.ldap.login(user, password))).await;
+    match &result {
+        // These are refused without a request.
+        Err(Error::EmptyUser | Error::EmptyPassword) => {}
+        Err(error) if !error.is_refusal() => shared.logins.failed(&error.to_string()),
+        _ => shared.logins.answered(),
+    }
+    let identity = Arc::new(result?);
     Ok(LdapUser {
         name: identity.user.as_str().into(),
         identity,
@@ -89,6 +109,7 @@ async fn log_in(
 }
 
 /// A user of the directory who has logged in.
+#[derive(Clone)]
 struct LdapUser {
     address: IpAddr,
     name: Arc<str>,
@@ -122,7 +143,7 @@ impl User for LdapUser {
     fn enter(&self, vhost: &Arc<str>) -> Entering {
         remote::enter(
             Arc::clone(&self.shared.directory),
-            Arc::clone(&self.identity),
+            Arc::new(self.clone()),
             Arc::clone(&self.name),
             Arc::clone(vhost),
         )
@@ -141,36 +162,53 @@ fn permission(action: Action) -> Permission {
     }
 }
 
-impl Authority for Identity {
+async fn query(
+    identity: &Identity,
+    vhost: &str,
+    client: &str,
+    question: &Question,
+) -> Result<bool, Error> {
+    match question {
+        Question::Vhost => identity.may_enter(vhost).await,
+        Question::Resource(action, kind, name) => {
+            let kind = if *kind == "queue" { Kind::Queue } else { Kind::Exchange };
+            identity.allows(permission(*action), kind, vhost, name).await
+        }
+        Question::Topic(action, exchange, key) => {
+            identity.allows_topic(permission(*action), vhost, exchange, key, client).await
+        }
+    }
+}
+
+impl Authority for LdapUser {
     const NAME: &str = "LDAP query";
 
     async fn ask(&self, vhost: &str, client: &str, question: &Question) -> Result<bool, Failure> {
-        let answer = match question {
-            Question::Vhost => self.may_enter(vhost).await,
-            Question::Resource(action, kind, name) => {
-                let kind = if *kind == "queue" { Kind::Queue } else { Kind::Exchange };
-                self.allows(permission(*action), kind, vhost, name).await
-            }
-            Question::Topic(action, exchange, key) => {
-                self.allows_topic(permission(*action), vhost, exchange, key, client).await
-            }
-        };
+        let (permissions, before) = (&self.shared.permissions, self.identity.server_answers());
+        let answer = Box::pin(query(&self.identity, vhost, client, question));
+        let answer = permissions.watch(answer).await;
+        match &answer {
+            Err(error) if error.is_outage() => permissions.failed(&error.to_string()),
+            _ if self.identity.server_answers() > before => permissions.answered(),
+            _ => {}
+        }
         answer.map_err(|error| failure(&error))
     }
 
     fn cache_lifetime(&self) -> Duration {
-        Identity::cache_lifetime(self)
+        self.identity.cache_lifetime()
     }
 
     fn knows_resources(&self) -> Option<bool> {
-        self.allows_always()
+        self.identity.allows_always()
     }
 
     fn knows_topic(&self, _: &str, _: &str) -> Option<bool> {
-        self.allows_topic_always()
+        self.identity.allows_topic_always()
     }
 
     fn writes_everything(&self) -> bool {
-        self.allows_always() == Some(true) && self.allows_topic_always() == Some(true)
+        self.identity.allows_always() == Some(true)
+            && self.identity.allows_topic_always() == Some(true)
     }
 }

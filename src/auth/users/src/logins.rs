@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
 use crate::failures::Failures;
-use crate::{Devices, LOCAL_ADMIN, LoginClass};
+use crate::{Devices, LOCAL_ADMIN, LoginClass, Outage};
 
 /// Authenticates clients: asks each backend in order until one accepts. That backend also decides
 /// what the user may do.
@@ -49,6 +49,11 @@ impl Logins {
         Logins { devices: Some(Arc::new(devices)), ..self }
     }
 
+    /// The backends that keep failing on this node, by name.
+    pub fn outages(&self) -> Vec<(&'static str, Outage)> {
+        self.backends.iter().filter_map(|it| Some((it.name(), it.outage()?))).collect()
+    }
+
     /// Runs the backends' background work for as long as it is polled.
     pub async fn maintain(self: Arc<Self>) {
         let mut tasks = tokio::task::JoinSet::new();
@@ -84,7 +89,10 @@ impl Authenticate for Logins {
                 None => {}
             }
             let ask = |class| {
-                within(timeout, ask_all(&backends, &credentials, &peer, class, has_fallback))
+                within(
+                    timeout,
+                    ask_all(&backends, &credentials, &peer, class, has_fallback, timeout),
+                )
             };
             let Some(failures) = failures else { return ask(LoginClass::Management).await };
             // Only MQTT sends a client ID with the login.
@@ -119,19 +127,41 @@ async fn within<T>(
     })
 }
 
+/// Asks one backend. A remote one has until `deadline`.
+async fn ask_one(
+    backend: &dyn Backend,
+    credentials: &Credentials,
+    peer: &Peer,
+    class: LoginClass,
+    deadline: Instant,
+) -> Result<Arc<dyn User>, Refusal> {
+    let attempt = backend.log_in(credentials, peer, class);
+    if !backend.is_remote() {
+        return attempt.await;
+    }
+    tokio::time::timeout_at(deadline, attempt).await.unwrap_or_else(|_| {
+        Err(Refusal { why: "no response in time".to_owned(), kind: RefusalKind::Unavailable })
+    })
+}
+
 async fn ask_all(
     backends: &[Box<dyn Backend>],
     credentials: &Credentials,
     peer: &Peer,
     class: LoginClass,
     has_fallback: bool,
+    timeout: Duration,
 ) -> Result<Arc<dyn User>, CommandError> {
     let mut reasons = String::new();
     let mut is_unavailable = false;
     // As in Mosquitto, a certificate that names no user still admits an anonymous client.
     let mut may_be_anonymous = !matches!(credentials, Credentials::Password { .. });
+    let end = Instant::now() + timeout;
     for backend in backends.iter().filter(|_| *credentials != Credentials::Anonymous) {
-        let Refusal { why, kind } = match backend.log_in(credentials, peer, class).await {
+        // A backend that hangs must leave time for the next ones.
+        let deadline = end - end.saturating_duration_since(Instant::now()) / 5;
+        let attempt = ask_one(&**backend, credentials, peer, class, deadline);
+        let Refusal { why, kind } = match attempt.await {
             // The audit log must not attribute its changes to the local credential.
             Ok(user) if **user.name() == *LOCAL_ADMIN && !user.is_internal() => {
                 Refusal::unknown("the name is reserved")

@@ -13,6 +13,7 @@ use isthmus_pattern::NameSet;
 
 use crate::access::refused_action;
 use crate::backend::{self, Attempt, Backend, Maintenance, Refusal, RefusalKind};
+use crate::outage::{Availability, Impact, Outage};
 use crate::wildcards::wildcard_read;
 use crate::{LoginClass, SharedDirectory};
 
@@ -26,18 +27,29 @@ const ANY_TEXT: char = '\u{ffff}';
 pub struct OAuth2 {
     verifier: Arc<Verifier>,
     directory: SharedDirectory,
+    /// Logins that lacked a key. Others say nothing about the provider.
+    logins: Arc<Availability>,
 }
 
 impl OAuth2 {
     /// Tokens that `verifier` accepts; limits are those of `directory`.
     pub fn new(verifier: Verifier, directory: SharedDirectory) -> OAuth2 {
-        OAuth2 { verifier: Arc::new(verifier), directory }
+        OAuth2 { verifier: Arc::new(verifier), directory, logins: Arc::default() }
     }
 }
 
 impl Backend for OAuth2 {
     fn name(&self) -> &'static str {
         "oauth2"
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    fn outage(&self) -> Option<Outage> {
+        let error = self.verifier.refresh_error()?;
+        self.logins.outage(Impact::Logins).or(Some(Outage { impact: Impact::KeyRefresh, error }))
     }
 
     fn log_in(&self, credentials: &Credentials, _: &Peer, _: LoginClass) -> Attempt {
@@ -47,9 +59,12 @@ impl Backend for OAuth2 {
             ))));
         };
         let (verifier, directory) = (Arc::clone(&self.verifier), Arc::clone(&self.directory));
-        let token = password.clone();
+        let (token, logins) = (password.clone(), Arc::clone(&self.logins));
         Box::pin(async move {
             let user = verify(verifier, directory, &token.0).await;
+            if let Err(Error::NoKeys(reason)) = &user {
+                logins.failed(reason);
+            }
             user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| refusal(&error))
         })
     }

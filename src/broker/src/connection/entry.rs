@@ -63,6 +63,8 @@ impl Connection {
         });
         if !result.as_ref().is_err_and(CommandError::is_temporary) {
             self.common.logins.count(self.session.protocol(), address, name, result.is_ok());
+        } else if failure.get().is_some() && *self.common.leads.borrow() {
+            self.common.logins.count_unverified(self.session.protocol());
         }
         let result = result.and_then(|user| self.logged_in(user));
         if let Err(error) = &result {

@@ -89,6 +89,7 @@ impl Management {
         if let Some(volume) = &config.unused_volume {
             api.set_unused_volume(volume.clone());
         }
+        api.set_auth_backends(Arc::clone(&users.logins));
         api.set_metrics(stats.clone());
         api.set_log_filter(Box::new(crate::log_filter::ProcessFilter));
         api.set_mqtt(crate::protocols::mqtt_mapping(config));

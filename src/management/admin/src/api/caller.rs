@@ -115,6 +115,8 @@ impl Caller {
         }
         if matches!(result, Ok(_) | Err(ApiError::Unauthorized)) {
             broker.logins().count("HTTP", address, &name, result.is_ok());
+        } else if matches!(result, Err(ApiError::Broker(_))) {
+            broker.logins().count_unverified("HTTP");
         }
         result
     }

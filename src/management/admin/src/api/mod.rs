@@ -87,6 +87,8 @@ pub struct Shared {
     pub(crate) buffers: Arc<Mutex<federation::buffers::Index>>,
     pub(crate) logins: Logins,
     pub(crate) single_sign_on: OnceLock<Arc<SingleSignOn>>,
+    /// Asked about outages only.
+    pub(crate) auth_backends: OnceLock<Arc<isthmus_auth::Logins>>,
     pub(crate) cookies: Cookies,
     pub(crate) failures: Failures,
     pub(crate) audit_log: Arc<AuditLog>,
@@ -156,6 +158,7 @@ impl Api {
             buffers: Arc::default(),
             logins,
             single_sign_on: OnceLock::new(),
+            auth_backends: OnceLock::new(),
             cookies: Cookies::new(access_keys.ring().clone()),
             failures: Failures::default(),
             audit_log: Arc::default(),

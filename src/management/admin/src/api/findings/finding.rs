@@ -118,6 +118,7 @@ kinds! {
     Dropped "dropped" Note,
     UnsupportedAdvisory "unsupported_advisory" Warning,
     Reconnects "reconnects" Warning,
+    AuthBackend "auth_backend" Urgent,
     FailedLogins "failed_logins" Warning,
     SlowSubscriber "slow_subscriber" Warning,
     RetainedStore "retained_store" Warning,

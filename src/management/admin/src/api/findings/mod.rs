@@ -27,7 +27,7 @@ use crate::resources::cluster::{self, nodes};
 use crate::resources::federation::{self, buffers, links};
 use crate::resources::{
     alerts, backups, bridges, connections, encryption, firehose, kinesis, mqtt, overview, policies,
-    queries, queues, sns, streams,
+    queries, queues, sns, streams, users,
 };
 
 /// The time between evaluations while nobody asks.
@@ -230,6 +230,7 @@ impl Api {
         found.extend(cluster::clock::check(self.broker()?));
         found.extend(cluster::damage_findings::check(self));
         found.extend(cluster::security_findings::check(self));
+        found.extend(users::backend_findings::check(self));
         found.extend(cluster::volume_findings::check(self));
         found.extend(cluster::report_findings::check(self, &node_report)?);
         found.extend(backups::findings(self, &view.settings));

@@ -2,6 +2,7 @@
 
 mod access_checks;
 mod access_keys;
+pub(crate) mod backend_findings;
 mod iam;
 mod limits;
 mod passwords;
