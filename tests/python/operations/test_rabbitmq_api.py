@@ -81,6 +81,21 @@ def test_writes_get_the_recorded_responses(tmp_path: Path) -> None:
     assert different == {line: f"HTTP:{status}" for it in listed for line, status in it.items()}
 
 
+def test_a_virtual_host_sums_the_message_statistics_of_its_queues(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker, connect(broker.ports) as connection:
+        api(broker.ports, "PUT", "vhosts/idle", {})
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for queue in "a", "b":
+            channel.queue_declare(queue)
+            channel.basic_publish("", queue, b"m")
+        channel.basic_get("a", auto_ack=True)
+        used, idle = api(broker.ports, "GET", "vhosts")
+        stats = used["message_stats"]
+        assert (used["messages"], stats["publish"], stats["get_no_ack"]) == (1, 2, 1)
+        assert "message_stats" not in idle
+
+
 def test_message_bytes_include_unacknowledged_and_leased_messages(ports: Ports) -> None:
     with connect(ports) as connection:
         channel = connection.channel()

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::stats::RateDetails;
+use crate::stats::{MessageStats, RateDetails};
 use crate::users::{Limits, TagList};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -25,6 +25,9 @@ pub struct Vhost {
     pub messages_unacknowledged: u64,
     #[serde(default)]
     pub messages_unacknowledged_details: RateDetails,
+    /// The sums over its queues, so a message counts as published once for each queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_stats: Option<MessageStats>,
     /// `running`, for each node.
     #[serde(default)]
     pub cluster_state: BTreeMap<String, String>,

@@ -3,6 +3,7 @@
 pub(crate) mod search;
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::BitOr;
 use std::sync::Arc;
 
 use axum::Json;
@@ -21,8 +22,8 @@ use crate::api::pages::Part;
 use crate::api::routes::{Route, table};
 use crate::api::signature::List;
 use crate::api::view::{View, spawn_blocking};
-use crate::api::{Api, ApiError, ApiState};
-use crate::mirror::{QueueFlags, Wanted};
+use crate::api::{Api, ApiError, ApiState, stats};
+use crate::mirror::{QUEUE_SERIES, QueueFlags, Wanted, queue_point};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/vhosts" management list "All virtual hosts";
@@ -65,46 +66,55 @@ async fn get(
     statuses(&api, vec![vhost.into()]).await?.pop().map(Json).ok_or(ApiError::NotFound)
 }
 
+/// The statistics of a virtual host's queues, indexed like [`QUEUE_SERIES`].
+#[derive(Default)]
+struct Sums {
+    values: [u64; QUEUE_SERIES.len()],
+    rates: [f64; QUEUE_SERIES.len()],
+    /// The ready messages that are in streams.
+    in_streams: u64,
+}
+
 async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Vhost>, ApiError> {
     let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let View { topology, settings, .. } = api.view().await?;
     // The leader serves a virtual host for every node.
     let running = api.node_names().into_iter().map(|node| (node, "running".to_owned()));
     let cluster_state = BTreeMap::from_iter(running);
-    let status =
-        move |name: &Arc<str>, ([ready, unacked, in_streams], rates): ([u64; 3], [f64; 3])| {
-            let properties = settings.get(&vhost::key(name));
-            Vhost {
-                definition: vhost::show(name, properties.map(|table| &**table)),
-                messages: ready + unacked,
-                messages_ready: ready,
-                messages_ready_in_queues: ready - in_streams,
-                messages_unacknowledged: unacked,
-                messages_details: RateDetails::new(rates[0]),
-                messages_ready_details: RateDetails::new(rates[1]),
-                messages_unacknowledged_details: RateDetails::new(rates[2]),
-                cluster_state: cluster_state.clone(),
-                tracing: false,
-            }
-        };
+    let status = move |name: &Arc<str>, sums: &Sums| {
+        let properties = settings.get(&vhost::key(name));
+        let details = |series: usize| RateDetails::new(sums.rates[series]);
+        let lengths = stats::lengths(&sums.values, details);
+        Vhost {
+            definition: vhost::show(name, properties.map(|table| &**table)),
+            messages: lengths.messages,
+            messages_ready: lengths.messages_ready,
+            messages_ready_in_queues: lengths.messages_ready - sums.in_streams,
+            messages_unacknowledged: lengths.messages_unacknowledged,
+            messages_details: lengths.messages_details,
+            messages_ready_details: lengths.messages_ready_details,
+            messages_unacknowledged_details: lengths.messages_unacknowledged_details,
+            message_stats: stats::message_stats(&sums.values, details),
+            cluster_state: cluster_state.clone(),
+            tracing: false,
+        }
+    };
     spawn_blocking(move || {
         known.sort(&topology);
-        let mut sums: HashMap<&str, _> =
-            names.iter().map(|name| (&**name, ([0; 3], [0.0; 3]))).collect();
-        let (wanted, at_ms) = (Wanted::with(QueueFlags::MESSAGES | QueueFlags::RATES), now_ms());
+        let mut sums: HashMap<&str, Sums> =
+            names.iter().map(|name| (&**name, Sums::default())).collect();
+        let used = (0..QUEUE_SERIES.len()).map(QueueFlags::series);
+        let (wanted, at_ms) = (Wanted::with(used.fold(QueueFlags::RATES, BitOr::bitor)), now_ms());
         for (queue, known) in known.select(|_| true, wanted, at_ms).0 {
-            if let (Some(known), Some(([ready, unacked, in_streams], rates))) =
-                (known, sums.get_mut(&*queue.vhost))
-            {
-                for (series, rate) in rates.iter_mut().enumerate() {
-                    *rate += known.rate(series, at_ms);
+            if let (Some(known), Some(sums)) = (known, sums.get_mut(&*queue.vhost)) {
+                for (series, value) in queue_point(at_ms, &known.stats).values.iter().enumerate() {
+                    sums.values[series] += value;
+                    sums.rates[series] += known.rate(series, at_ms);
                 }
-                *ready += known.stats.ready;
-                *unacked += known.stats.unacked;
-                *in_streams += if queue.entry.def.is_stream() { known.stats.ready } else { 0 };
+                sums.in_streams += if queue.entry.def.is_stream() { known.stats.ready } else { 0 };
             }
         }
-        names.iter().map(|name| status(name, sums[&**name])).collect()
+        names.iter().map(|name| status(name, &sums[&**name])).collect()
     })
     .await
 }
