@@ -149,3 +149,17 @@ def test_a_sum_over_all_nodes_counts_everything_once(tmp_path: Path) -> None:
             with cluster.standby().connect():
                 eventually(is_counted_once)
                 assert total([cluster.leader()], ready) == 3
+
+
+def test_a_stuck_stream_consumer_has_rabbitmqs_lag_metric(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", LISTENER) as broker, fill(broker) as connection:
+        channel = connection.channel()
+        channel.queue_declare("s", durable=True, arguments={"x-queue-type": "stream"})
+        channel.basic_qos(prefetch_count=1)
+        channel.basic_consume("s", lambda *_: None)
+        for _ in range(10):
+            channel.basic_publish("", "s", b"x")
+        lag, nodes = 'stream_consumer_max_offset_lag{vhost="/",queue="s"}', [broker.active]
+        eventually(lambda: total(nodes, f"rabbitmq_{lag}", "/metrics/per-object") == 9)
+        detailed = "/metrics/detailed?family=stream_consumer_metrics"
+        assert total(nodes, f"rabbitmq_detailed_{lag}", detailed) == 9

@@ -171,8 +171,9 @@ async fn page(
     if is_wanted(queues::backlog_metrics::GROUP) {
         own.push(queues::backlog_metrics::pieces(api, format, &rows).await?);
     }
-    if is_wanted(streams::metrics::GROUP) {
-        own.push(streams::metrics::pieces(api, format, &rows).await?);
+    let wants = [streams::metrics::GROUP, streams::metrics::CONSUMER_GROUP].map(is_wanted);
+    if wants.contains(&true) {
+        own.push(streams::metrics::pieces(api, format, prefix, &rows, wants).await?);
     }
     let wants = [kinesis::metrics::GROUP, firehose::metrics::GROUP].map(is_wanted);
     if wants.contains(&true) {

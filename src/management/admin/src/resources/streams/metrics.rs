@@ -1,4 +1,4 @@
-//! The group `stream_metrics`: the size and offsets of each stream, and the lag of its consumers.
+//! The groups of streams: the size and offsets of each, and the lag of its consumers.
 
 use std::sync::Arc;
 
@@ -8,6 +8,14 @@ use crate::api::{Api, ApiError};
 use crate::metrics::{Format, Page, Type};
 
 pub(crate) const GROUP: &str = "stream_metrics";
+
+/// RabbitMQ's group, with the one metric that has RabbitMQ's name.
+pub(crate) const CONSUMER_GROUP: &str = "stream_consumer_metrics";
+
+static MAX_OFFSET_LAG: Metric<Reading> =
+    gauge("stream_consumer_max_offset_lag", "Largest lag of a connected consumer", |s| {
+        s.max_lag().unwrap_or(0)
+    });
 
 const OFFSET_LAG: &str = "isthmus_stream_stored_offset_lag";
 
@@ -38,8 +46,15 @@ static METRICS: [Metric<Reading>; 9] = [
     },
 ];
 
-/// The metrics of the streams among `queues`; nothing if there are none.
-pub(crate) async fn pieces(api: &Api, format: Format, queues: &[Row]) -> Result<Pieces, ApiError> {
+/// The metrics of the streams among `queues`; nothing if there are none. `wants` tells whether
+/// [`GROUP`] and [`CONSUMER_GROUP`] are wanted, and `prefix` applies to the latter.
+pub(crate) async fn pieces(
+    api: &Api,
+    format: Format,
+    prefix: &str,
+    queues: &[Row],
+    wants: [bool; 2],
+) -> Result<Pieces, ApiError> {
     let streams: Vec<&Row> = queues.iter().filter(|queue| queue.is_stream).collect();
     let ids: Vec<_> = streams.iter().map(|stream| stream.id).collect();
     let mut readings = reading::read(api, &ids, reading::CONSUMERS_MAX).await?;
@@ -47,8 +62,17 @@ pub(crate) async fn pieces(api: &Api, format: Format, queues: &[Row]) -> Result<
         Some((Arc::clone(&stream.vhost), Arc::clone(&stream.name), readings.remove(&stream.id)?))
     });
     let rows = Arc::new(rows.collect::<Vec<_>>());
-    let (metrics, all) = (if rows.is_empty() { &[] } else { &METRICS[..] }, Arc::clone(&rows));
-    let of_streams = metrics.iter().flat_map(move |metric| {
+    let mut of_consumers: Pieces = Box::new(std::iter::empty());
+    if wants[1] && !rows.is_empty() {
+        of_consumers = family(format, prefix, &MAX_OFFSET_LAG, &rows, |(vhost, name, reading)| {
+            ([("vhost", &**vhost), ("queue", &**name)], reading)
+        });
+    }
+    if !wants[0] || rows.is_empty() {
+        return Ok(of_consumers);
+    }
+    let all = Arc::clone(&rows);
+    let of_streams = METRICS.iter().flat_map(move |metric| {
         family(format, "isthmus_stream_", metric, &all, |(vhost, name, reading)| {
             ([("vhost", &**vhost), ("stream", &**name)], reading)
         })
@@ -64,5 +88,5 @@ pub(crate) async fn pieces(api: &Api, format: Format, queues: &[Row]) -> Result<
         }
         page.take()
     });
-    Ok(Box::new(of_streams.chain(of_names)))
+    Ok(Box::new(of_streams.chain(of_names).chain(of_consumers)))
 }
