@@ -58,6 +58,10 @@ behaviours! {
     BridgePassthrough("bridge-passthrough", 4):
         "Bridges to AWS keep the sender's deduplication ID, and all SNS attributes instead of \
          ten.";
+    ClientDefaults("client-defaults", 6):
+        "All MQTT 3 clients get at most 20 unfinished QoS 2 deliveries, not only those that \
+         announce a bridge. Mosquitto's bridges drop further messages.",
+        first "switch subscribers that need more for their throughput to MQTT 5.0.";
     ExchangeSubscriptions("exchange-subscriptions", 5):
         "STOMP, AMQP 1.0 and JMS subscribers of exchanges other than `amq.topic` need configure, \
          write and read permissions on their queue.";

@@ -71,6 +71,8 @@ pub struct SessionConfig {
     pub replays: bool,
     /// Whether unreleased QoS 2 publishes are stored with a digest, which needs data format 6.
     pub stores_digests: bool,
+    /// Whether all MQTT 3 clients have the QoS 2 limit of bridges (`Behaviour::ClientDefaults`).
+    pub limits_qos2: bool,
     /// Set if another server serves the clients: its address (Server Reference of 5.0), empty if it
     /// is not known. Clients are redirected there.
     pub elsewhere: Option<Arc<str>>,
@@ -95,6 +97,8 @@ pub struct OwnConfig {
     pub replays: bool,
     /// See [`SessionConfig::stores_digests`].
     pub stores_digests: bool,
+    /// See [`SessionConfig::limits_qos2`].
+    pub limits_qos2: bool,
 }
 
 impl OwnConfig {
@@ -108,6 +112,7 @@ impl OwnConfig {
             name_secret,
             replays,
             stores_digests,
+            limits_qos2,
             ..
         } = *config;
         OwnConfig {
@@ -118,6 +123,7 @@ impl OwnConfig {
             name_secret,
             replays,
             stores_digests,
+            limits_qos2,
         }
     }
 }
@@ -156,6 +162,7 @@ impl SessionConfig {
             name_secret: 0,
             replays: true,
             stores_digests: true,
+            limits_qos2: true,
             elsewhere: None,
             encodings: Encodings(&[]),
         }

@@ -104,6 +104,8 @@ pub struct MqttSession {
     has_begun: bool,
     /// See [`SessionConfig::replays`].
     has_replays: bool,
+    /// See [`SessionConfig::limits_qos2`].
+    limits_qos2: bool,
     incoming: Incoming,
     subscriptions: Subscriptions,
     /// Until the session is restored completely.
@@ -142,6 +144,7 @@ impl MqttSession {
             pendings: Pendings::default(),
             has_begun: false,
             has_replays: own.replays,
+            limits_qos2: own.limits_qos2,
             incoming: Incoming::new(own.stores_digests),
             subscriptions: Subscriptions::default(),
             resuming: None,

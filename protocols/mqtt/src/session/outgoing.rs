@@ -391,8 +391,8 @@ impl MqttSession {
         if self.client.lasts {
             self.gathered.get_or_insert_default().notes.push(notes::recorded(id, false));
         }
-        // Before 5.0, QoS 2 could not use a larger window.
-        self.count_acknowledged(u16::from(self.version() == Version::V5));
+        // With its own limit, QoS 2 could not use a larger window.
+        self.count_acknowledged(u16::from(!self.has_qos2_limit()));
         self.deliver_waiting();
     }
 

@@ -66,8 +66,13 @@ impl MqttSession {
         self.quota() > 0
     }
 
+    /// Not every bridge announces itself.
+    pub(super) fn has_qos2_limit(&self) -> bool {
+        self.version() != Version::V5 && (self.limits_qos2 || self.peer.is_bridge)
+    }
+
     fn is_at_qos2_limit(&self) -> bool {
-        self.version() != Version::V5 && self.flights.counted_qos2() >= QOS2_MAX_BEFORE_5
+        self.has_qos2_limit() && self.flights.counted_qos2() >= QOS2_MAX_BEFORE_5
     }
 
     /// Starts the stall timer if the window is full and can grow.

@@ -172,7 +172,9 @@ impl Broker {
             self.broker.refusals().log(&Refusal { protocol, remedy: Some(remedy), ..refusal });
             return Next::END;
         }
-        let stream_names = self.broker.settings().borrow().is_enabled(Behaviour::StreamArguments);
+        let [stream_names, has_client_defaults] =
+            [Behaviour::StreamArguments, Behaviour::ClientDefaults]
+                .map(|flag| self.broker.settings().borrow().is_enabled(flag));
         let format = self.broker.format_in_use();
         let vhosts = self.broker.vhost_names();
         let default_vhost = peer.template().and_then(|it| self.template_vhosts.get(it)).cloned();
@@ -193,6 +195,7 @@ impl Broker {
                 allows_anonymous,
                 stomp_dialect,
                 stream_names,
+                has_client_defaults,
                 format,
                 vhosts: &vhosts,
                 default_vhost: default_vhost.as_ref(),

@@ -136,6 +136,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) stomp_dialect: StompDialect,
     /// Whether names may ask for a stream's replay: `Behaviour::StreamArguments` as it connects.
     pub(crate) stream_names: bool,
+    /// `Behaviour::ClientDefaults` as it connects.
+    pub(crate) has_client_defaults: bool,
     /// The data format as it connects.
     pub(crate) format: u32,
     /// The virtual hosts as it connects.
