@@ -48,6 +48,8 @@ def command(program, *words):
             {"short": short} if short else {}
         )
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)[1]
+    # A group of alternatives is one argument.
+    usage = re.sub(r"<(\w+)\|.*>", r"<\1>", usage)
     # From 0.4 on, the top level lists its commands under several headings.
     heading = "Commands" if words else r"(?!Examples)[A-Z][^:\n]*"
     listed = "\n".join(re.findall(rf"^{heading}:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL))
