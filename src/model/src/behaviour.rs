@@ -60,8 +60,10 @@ behaviours! {
          ten.";
     ClientDefaults("client-defaults", 6):
         "All MQTT 3 clients get at most 20 unfinished QoS 2 deliveries, not only those that \
-         announce a bridge. Mosquitto's bridges drop further messages.",
-        first "switch subscribers that need more for their throughput to MQTT 5.0.";
+         announce a bridge. Mosquitto's bridges drop further messages. Consumers are disconnected \
+         when LDAP no longer accepts their user or password.",
+        first "switch subscribers that need more for their throughput to MQTT 5.0, and use an LDAP \
+         service account if you rotate passwords.";
     ExchangeSubscriptions("exchange-subscriptions", 5):
         "STOMP, AMQP 1.0 and JMS subscribers of exchanges other than `amq.topic` need configure, \
          write and read permissions on their queue.";
