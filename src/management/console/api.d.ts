@@ -403,7 +403,7 @@ export interface BridgeCounts {
   failed: number
   filtered: number
   forwarded: number
-  /** Reports that a source with shards has, or may have, removed unread records. */
+  /** Reports that a local stream or a source with shards has, or may have, removed unread records. */
   gaps: number
   looped: number
   rejected: number
@@ -469,6 +469,8 @@ export interface BridgeStatus {
   /** How far it is behind a source with shards. */
   lag_seconds: number | null
   last_error: BridgeError | null
+  /** The time since its last gap, also across restarts and failovers. */
+  last_gap_seconds?: number | null
   last_progress_seconds: number
   name: string
   node: string
@@ -981,10 +983,16 @@ export interface DataStreamSummary {
 export interface DatabaseStatus {
   /** When this leader last found that the database had lost committed records. */
   last_rollback_at: number | null
+  /** The beginning of a replay that this rollback has undone. The next replay clears it. */
+  lost_replay_from: number | null
   /** How records become rows: `standard` or `legacy`. */
   mapping: string
+  /** When this leader last found no positions in the offsets table. A replay clears it. */
+  positions_missing_at: number | null
   /** The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it. */
   time_zone: string | null
+  /** Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows. */
+  upserts: boolean
 }
 /** Where a delivered message was last dead-lettered, and why. */
 export interface DeadLetterOrigin {
@@ -1684,7 +1692,7 @@ export interface PolicyEffects {
   skipped: number
 }
 export interface QueueEffect {
-  /** The most further messages that a TTL, retention, last-value key or queue expiry removes. */
+  /** The most further messages that can be lost, for example to a TTL or a last-value key. */
   at_risk: number
   /** The same, if the queue has a dead-letter target. */
   dead_lettered: number
@@ -2050,6 +2058,8 @@ export interface MigrationPreview {
   queues: number
   topics: number
   vhosts: number
+  /** What can go wrong later, and how to avoid it. */
+  warnings: string[]
 }
 export interface MigrationStatus {
   /** Why directions are not being updated, or definitions not copied. */
@@ -2725,6 +2735,8 @@ export interface QueryStatus {
   memory_limit_bytes: number
   name: string
   outputs: QueryOutput[]
+  /** While it does not run: unread records that retention has removed, and that become `missed`. */
+  overtaken: number
   /** Whose permissions it has. */
   owner: string | null
   /** Whether it is paused, for whatever reason. */
@@ -3768,6 +3780,8 @@ export interface Vhost {
   cluster_state: Record<string, string>
   default_queue_type: string
   description: string
+  /** The sums over its queues, so a message counts as published once for each queue. */
+  message_stats?: MessageStats | null
   messages: number
   messages_details: RateDetails
   messages_ready: number
