@@ -33,7 +33,7 @@ const ID_BINARY: &str = "AMQP_BINARY:";
 
 /// What ActiveMQ has recorded about the body.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Recorded {
+pub struct Recorded {
     is_native: bool,
     encoding: Option<i64>,
 }
@@ -67,7 +67,7 @@ fn encode_id(id: Item<'_>) -> Option<String> {
 }
 
 /// Undoes the mapping of IDs and annotations, and removes ActiveMQ's own properties.
-pub(super) fn restore_properties(properties: &mut Neutral) -> Recorded {
+pub fn restore_properties(properties: &mut Neutral) -> Recorded {
     for id in [&mut properties.message_id, &mut properties.correlation_id].into_iter().flatten() {
         if let Some(decoded) = decode_id(id) {
             *id = decoded;
@@ -105,7 +105,7 @@ pub(super) fn restore_types(types: &mut HashMap<String, Encoded>) {
 
 impl Recorded {
     /// The `converted` head of a message with this `body`, as its sender encoded it.
-    pub(super) fn restore_body(self, mut converted: Vec<u8>, body: &[u8]) -> Vec<u8> {
+    pub fn restore_body(self, mut converted: Vec<u8>, body: &[u8]) -> Vec<u8> {
         if self.is_native {
             return native(&converted, body).unwrap_or(converted);
         }
