@@ -69,6 +69,8 @@ async fn waiting_clients_take_little_memory_and_no_processor() {
         })));
         tokio::task::yield_now().await;
     }
+    // The last client's request is still waiting for its turn.
+    tokio::time::sleep(Duration::from_millis(50)).await;
     let bytes = (live_bytes() - before) / CLIENTS as isize;
     eprintln!("{bytes} bytes for each of {CLIENTS} clients that wait, their tasks included");
     assert!(bytes < 2100, "{bytes} bytes a client");
