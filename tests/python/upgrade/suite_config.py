@@ -23,6 +23,7 @@ QUERY = {"in_group": "cn=admins,dc=example,dc=com"}
 # docs/guides/upgrading.md describes these.
 NEW_DEFAULTS = {
     "alarms.disk_free",
+    "audit_log.bytes_max",
     "aws.sns.sign_for_queues",
     "cluster.log_kept_bytes",
     "mqtt.connect_bytes_max",
