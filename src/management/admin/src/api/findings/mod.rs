@@ -57,6 +57,7 @@ struct State {
     node: cluster::node_findings::Checks,
     encryption: encryption::findings::Checks,
     queues: queues::findings::Checks,
+    stranded: mqtt::findings::Stranded,
     bridges: bridges::findings::Checks,
     downstreams: federation::downstream_findings::Checks,
     sns: sns::findings::Checks,
@@ -247,6 +248,7 @@ impl Api {
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(connections::advisory_findings::check(self).await?);
         found.extend(mqtt::findings::check(self).await?);
+        found.extend(state.stranded.check(self, now).await?);
         found.extend(connections::certificate_findings::check(self).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
         let mut roles = bridges::findings::queue_roles(&all_bridges);

@@ -1,7 +1,7 @@
 //! The clients that the broker limits to protect the others, and sessions that strand messages.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use isthmus_broker::clients::{Client, ClientKey, Presence};
 use isthmus_broker::{ClientName, Culprit, RetainedUsage};
@@ -17,32 +17,56 @@ use crate::pace;
 /// Time for a member of a shared subscription to reconnect.
 const STRANDED_GRACE: Duration = Duration::from_secs(10);
 
+/// A scan reads every session, so the next one waits this long for each: a minute for 100,000.
+const PAUSE_PER_SESSION: Duration = Duration::from_micros(600);
+
 const RETAINED_ADVICE: &str = "Find the messages with `isthmus retained list --publisher USER`, and \
                                delete those that nobody needs. Or raise limits.retained_bytes and \
                                the memory limit.";
 
 pub(crate) async fn check(api: &Api) -> Result<Vec<Finding>, ApiError> {
-    let (culprits, stores, sessions) = api
+    let (culprits, stores) = api
         .inspect(|leader| {
-            let dispatcher = leader.dispatcher();
-            (
-                dispatcher.culprits(),
-                dispatcher.nearly_full_retained_stores(),
-                dispatcher.clients().clone(),
-            )
+            (leader.dispatcher().culprits(), leader.dispatcher().nearly_full_retained_stores())
         })
         .await?;
     let exchange = api.mqtt().map_or_else(|_| "amq.topic".into(), |mqtt| mqtt.exchange);
     let of_stores = stores.iter().map(|usage| of_store(usage, &exchange));
-    let mut found: Vec<_> = culprits.iter().map(of_culprit).chain(of_stores).collect();
-    if let Ok(mqtt) = api.mqtt() {
-        let stranded = spawn_blocking(move || {
-            let all = pace::each(sessions.iter());
-            all.filter_map(|(key, session)| of_session(key, session, &mqtt)).collect::<Vec<_>>()
-        });
-        found.extend(stranded.await?);
+    Ok(culprits.iter().map(of_culprit).chain(of_stores).collect())
+}
+
+/// Finds the sessions that strand messages.
+#[derive(Debug, Default)]
+pub(crate) struct Stranded {
+    /// Those of the last scan. They are checked again in every evaluation.
+    suspects: Vec<ClientKey>,
+    next_scan: Option<Instant>,
+}
+
+impl Stranded {
+    pub(crate) async fn check(
+        &mut self,
+        api: &Api,
+        now: Instant,
+    ) -> Result<Vec<Finding>, ApiError> {
+        let Ok(mqtt) = api.mqtt() else { return Ok(Vec::new()) };
+        let sessions = api.inspect(|leader| leader.dispatcher().clients().clone()).await?;
+        let mut this = std::mem::take(self);
+        let (this, found) = spawn_blocking(move || {
+            if this.next_scan.is_none_or(|due| now >= due) {
+                let all = pace::each(sessions.iter());
+                let holding = all.filter(|(_, session)| session.notes.claims() > 0);
+                this.suspects = holding.map(|(key, _)| key.clone()).collect();
+                this.next_scan = Some(now + PAUSE_PER_SESSION.mul_f64(sessions.len() as f64));
+            }
+            let examine = |key| of_session(key, sessions.get(key)?, &mqtt);
+            let found = pace::each(&this.suspects).filter_map(examine).collect();
+            (this, found)
+        })
+        .await?;
+        *self = this;
+        Ok(found)
     }
-    Ok(found)
 }
 
 /// Reports an offline member of a shared subscription that holds QoS 2 messages.
