@@ -101,6 +101,12 @@ pub trait Session: Send {
         false
     }
 
+    /// Whether the closed session's client keeps publishing, and has never asked for confirms or
+    /// messages. It may never read, so its socket is reset at once.
+    fn ignores_close(&self) -> bool {
+        false
+    }
+
     /// Why the session ended the conversation, for the log: in the words that the client was told,
     /// or what it would have been told if its protocol had a way to say it. `None` while the
     /// conversation goes on, and when the client or the broker ([`Event::Closed`]) ended it.

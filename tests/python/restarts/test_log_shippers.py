@@ -3,9 +3,10 @@
 import contextlib
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import quote
 
 import pika
 import pytest
@@ -13,6 +14,7 @@ import pytest
 import rawamqp
 from broker import Broker
 from cluster import Cluster
+from fleet import api
 from helpers import PATIENCE_S, eventually, message_count
 from mqttclient import raw_connect
 from rawstomp import Stomp
@@ -20,7 +22,7 @@ from rawstomp import Stomp
 pytestmark = pytest.mark.heavy
 
 INTERVAL_S = 0.02
-# The broker discards for 250 ms. This leaves time for a handover on a busy machine.
+# The broker discards for at most 250 ms. This leaves time for a handover on a busy machine.
 LOST_MAX = 1.5 / INTERVAL_S
 
 
@@ -80,6 +82,30 @@ def lost(client: Callable, broker: Broker, disrupt: Callable[[], object], other:
 def test_a_restart_loses_little(tmp_path: Path, client: Callable) -> None:
     with Broker(tmp_path) as broker:
         assert lost(client, broker, broker.restart, broker) < LOST_MAX
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[Broker]:
+    with Broker(tmp_path) as broker:
+        yield broker
+
+
+def test_the_first_message_after_a_close_resets_the_connection(broker: Broker) -> None:
+    stream, message = amqp(broker)
+    port = stream.getsockname()[1]
+
+    def names() -> list[str]:
+        return [it["name"] for it in api(broker, "connections") if it["peer_port"] == port]
+
+    eventually(names)
+    api(broker, f"connections/{quote(names()[0])}", method="DELETE")
+    with stream:
+        assert b"CONNECTION_FORCED" in stream.recv(4096)
+        stream.sendall(message)
+        with contextlib.suppress(ConnectionResetError):
+            assert stream.recv(1) == b""
+        # A socket that is only shut down for writing would accept a dozen.
+        assert ship(stream, message) <= 2
 
 
 def test_a_handover_and_a_stopping_standby_lose_little(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ use crate::codec::table;
 use crate::fault::{Fault, ReplyCode};
 
 use super::channel::Slot;
-use super::{Amqp091Session, Handled};
+use super::{Amqp091Session, Handled, Reader};
 
 /// How far the conversation is.
 #[derive(Debug)]
@@ -458,6 +458,9 @@ impl Amqp091Session {
                 && method::ids(frame.payload) == Ok(BASIC_PUBLISH)
             {
                 self.phase = Phase::Closed;
+                if self.reader == Reader::Unknown {
+                    self.reader = Reader::IgnoresClose;
+                }
             }
             return;
         }

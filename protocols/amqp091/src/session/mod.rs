@@ -80,6 +80,17 @@ pub struct Amqp091Session {
     channel_quota: Option<Arc<ChannelQuota>>,
     /// See [`Session::close_reason`].
     close_reason: Option<Box<str>>,
+    reader: Reader,
+}
+
+/// What is known about whether the client reads its socket after the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reader {
+    Unknown,
+    /// It has asked for confirms, a transaction or messages.
+    Reads,
+    /// It has asked for none of these, and has published after a forced close.
+    IgnoresClose,
 }
 
 impl Amqp091Session {
@@ -105,6 +116,7 @@ impl Amqp091Session {
             blocked: Blocked::default(),
             channel_quota: None,
             close_reason: None,
+            reader: Reader::Unknown,
             config,
         }
     }
@@ -268,6 +280,14 @@ impl Amqp091Session {
                 "expected content for class 60, got a method frame instead",
             ));
         }
+        if matches!(
+            method.class,
+            AMQPClass::Confirm(_)
+                | AMQPClass::Tx(_)
+                | AMQPClass::Basic(basic::AMQPMethod::Consume(_) | basic::AMQPMethod::Get(_))
+        ) {
+            self.reader = Reader::Reads;
+        }
         match &method.class {
             AMQPClass::Channel(class) => self.channel_class(number, class),
             AMQPClass::Exchange(class) => self.exchange_class(number, class, method),
@@ -413,6 +433,10 @@ impl Session for Amqp091Session {
 
     fn lets_client_hang_up(&self) -> bool {
         matches!(self.phase, Phase::Left)
+    }
+
+    fn ignores_close(&self) -> bool {
+        self.reader == Reader::IgnoresClose
     }
 
     fn reset_idle_timer(&mut self, now: Time) {

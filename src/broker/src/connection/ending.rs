@@ -148,6 +148,9 @@ impl Connection {
                     return Ok(Poll::Pending);
                 }
             }
+            if self.session.ignores_close() {
+                return Ok(Poll::Ready(()));
+            }
             self.goodbye = Goodbye::Ending;
             if self.session.lets_client_hang_up() {
                 self.goodbye = Goodbye::Answering;
