@@ -213,7 +213,9 @@ def test_a_migration_is_checked_before_it_starts(old, new):
     named = ["--from", old.uri() + "/shop", *source(old)[2:]]
     assert "all of RabbitMQ's virtual hosts" in cli.migrate("start", *named, status=1)
     assert "Isthmus itself" in cli.migrate("start", *source(new), status=1)
-    assert "queues: 1," in cli.migrate("start", *source(old), "--dry-run")
+    preview = cli.migrate("start", *source(old), "--dry-run")
+    assert "queues: 1," in preview
+    assert "If publishers set a shorter time to live" in preview
     queues = [{"vhost": "/", "name": f"q{n}", "durable": True} for n in range(500)]
     old.api("POST", "definitions", {"queues": queues})
     until(lambda: len(old.api("GET", "queues")) == 501)

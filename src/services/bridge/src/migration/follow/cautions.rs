@@ -59,6 +59,20 @@ impl Migration {
             ),
         ];
         let found = all.into_iter().filter(|(names, _)| !names.is_empty());
-        found.map(|(names, text)| format!("{}: {text}", listed(names))).collect()
+        let mut cautions =
+            Vec::from_iter(found.map(|(names, text)| format!("{}: {text}", listed(names))));
+        cautions.extend(old.limits_problem.iter().map(|problem| {
+            format!(
+                "the old broker's connection limits were not all checked ({problem}). Each queue takes \
+                 up to two connections there"
+            )
+        }));
+        cautions.push(format!(
+            "when a queue's last consumer changes brokers, its messages wait for the hold time of \
+             {} s. If publishers set a shorter time to live, lower --hold, or first run `isthmus \
+             migrate move NAME`",
+            self.hold_seconds
+        ));
+        cautions
     }
 }

@@ -84,17 +84,18 @@ impl Budget {
     }
 }
 
-/// Older releases lack some routes, and then have no such limits.
-async fn list(api: &Management<'_>, path: &str) -> Vec<Json> {
-    rabbitmq::list(api, path).await.unwrap_or_default()
-}
-
-/// The limits of the virtual hosts, and of the moves' user.
+/// The limits of the virtual hosts, and of the moves' user, and why some could not be read.
 pub(super) async fn of_rabbitmq(
     migration: &Migration,
     api: &Management<'_>,
-) -> Vec<ConnectionLimit> {
-    let (vhosts, users) = tokio::join!(list(api, "vhost-limits"), list(api, "user-limits"));
+) -> (Vec<ConnectionLimit>, Option<String>) {
+    let mut problem = None;
+    let mut or_none = |listed: Result<Vec<Json>, String>| {
+        listed.map_err(|error| problem = Some(error)).unwrap_or_default()
+    };
+    let (vhosts, users) =
+        tokio::join!(rabbitmq::list(api, "vhost-limits"), rabbitmq::list(api, "user-limits"));
+    let (vhosts, users) = (or_none(vhosts), or_none(users));
     let user =
         migration.servers().next().and_then(|it| it.user).unwrap_or_else(|| "guest".to_owned());
     let users = users.iter().filter(|it| it["user"] == user.as_str()).map(|it| ("user", it));
@@ -105,10 +106,10 @@ pub(super) async fn of_rabbitmq(
         })
         .collect();
     if limits.is_empty() {
-        return Vec::new();
+        return (Vec::new(), problem);
     }
-    let mut connections: Vec<Json> =
-        list(api, "connections?columns=vhost,user,client_properties").await;
+    let mut connections =
+        or_none(rabbitmq::list(api, "connections?columns=vhost,user,client_properties").await);
     connections.retain(|it| rabbitmq::client(OldClientRole::Publisher, it).is_some());
     let limit = |(kind, name, max): (&str, &str, u64)| ConnectionLimit {
         holder: format!("{kind} '{name}'"),
@@ -117,7 +118,7 @@ pub(super) async fn of_rabbitmq(
         applications: connections.iter().filter(|it| it[kind] == name).count() as u64,
         moves: 0,
     };
-    limits.into_iter().map(limit).collect()
+    (limits.into_iter().map(limit).collect(), problem)
 }
 
 /// The limit of the connector that the moves use. Behind a port mapping, that is assumed to be the

@@ -53,6 +53,8 @@ pub(super) struct OldBroker {
     pub(super) auto_delete_queues: BTreeSet<String>,
     pub(super) has_jobs: bool,
     pub(super) limits: Vec<ConnectionLimit>,
+    /// Why its limits could not be read.
+    pub(super) limits_problem: Option<String>,
 }
 
 impl Migration {
@@ -67,8 +69,12 @@ impl Migration {
             }
             let (queues, consumers) =
                 tokio::try_join!(rabbitmq::list(&api, QUEUES), rabbitmq::list(&api, "consumers"))?;
-            let limits = limits::of_rabbitmq(self, &api).await;
-            Ok::<_, String>(OldBroker { limits, ..of_rabbitmq(&queues, &consumers) })
+            let (limits, limits_problem) = limits::of_rabbitmq(self, &api).await;
+            Ok::<_, String>(OldBroker {
+                limits,
+                limits_problem,
+                ..of_rabbitmq(&queues, &consumers)
+            })
         };
         observed.await.map_err(|problem| format!("the management API at {uri}: {problem}"))
     }
