@@ -25,7 +25,7 @@ use isthmus_outbound::Network;
 
 use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
-use crate::config::{Config, Problem, Sources};
+use crate::config::{Backend, Config, Problem, Sources};
 use crate::default_user::DefaultUser;
 use crate::generate::{self, GenerateCommand};
 use crate::health_cli::{self, HealthArgs};
@@ -190,6 +190,15 @@ fn run_broker(args: &ServeArgs, sources: &Sources) -> Result<(), String> {
     logging::init(&config.log).map_err(|error| error.to_string())?;
     for warning in config.warnings(sources) {
         tracing::warn!("{warning}");
+    }
+    // Not among those warnings, which fail a strict check.
+    if config.auth.backends.0.contains(&Backend::Ldap)
+        && config.auth.ldap.config().reuses_passwords()
+    {
+        tracing::warn!(
+            "LDAP queries bind with each client's password, so changing it disconnects the user's \
+             clients. To avoid that, set auth.ldap.other_bind = \"account\""
+        );
     }
     source::log(&config, sources);
     let default_user = DefaultUser::read(&config, &sources.environment)?;

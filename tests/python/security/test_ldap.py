@@ -144,6 +144,7 @@ def test_only_a_service_account_outlives_a_password(tmp_path: Path, slapd: Slapd
         Broker(tmp_path / "user", settings(slapd)) as as_user,
         Broker(tmp_path / "account", settings(slapd, **ACCOUNT)) as as_account,
     ):
+        assert ["changing it disconnects" in it.log() for it in (as_user, as_account)] == [True, False]
         closed, kept = log_in(as_user), log_in(as_account)
         slapd.modify(NEW_PASSWORD)
         publish_past_the_cache(kept)

@@ -138,6 +138,13 @@ impl Config {
             .try_for_each(|query| query.check(has_group_base))
     }
 
+    /// Whether the permission checks of open connections bind with the password of their login.
+    pub fn reuses_passwords(&self) -> bool {
+        let queries =
+            [&self.vhost_access_query, &self.resource_access_query, &self.topic_access_query];
+        self.other_bind == Bind::AsUser && queries.into_iter().any(Query::reads_directory)
+    }
+
     fn check_server(&self, server: &str) -> Result<(), ConfigError> {
         let wrong = || ConfigError::Server(server.to_owned());
         let (scheme, rest) = server.split_once("://").ok_or_else(wrong)?;

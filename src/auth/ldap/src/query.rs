@@ -163,6 +163,20 @@ impl Query {
         }
     }
 
+    /// Whether its answer can depend on the directory.
+    pub(crate) fn reads_directory(&self) -> bool {
+        match self {
+            Self::Constant(_) => false,
+            Self::InGroup(_) | Self::InGroupNested(_) | Self::Exists(_) => true,
+            Self::Equals(operands) | Self::Match(operands) => {
+                operands.iter().any(|operand| matches!(operand, Operand::Attribute(_)))
+            }
+            Self::Not(query) => query.reads_directory(),
+            Self::And(queries) | Self::Or(queries) => queries.iter().any(Self::reads_directory),
+            Self::For(cases) => cases.iter().any(|case| case.query.reads_directory()),
+        }
+    }
+
     /// Checks the query when the configuration is read.
     pub(crate) fn check(&self, has_group_base: bool) -> Result<(), ConfigError> {
         match self {
