@@ -369,6 +369,12 @@ groups:
         annotations:
           summary: "Delivery streams that do not load times as UTC: {{ $value }}"
           description: *details
+      - alert: IsthmusDeliveryStreamIdentity
+        expr: isthmus_findings{kind="delivery_stream_identity", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Delivery streams that replace the records' IDs: {{ $value }}"
+          description: *details
       - alert: IsthmusDeliveryStreamFailing
         expr: isthmus_findings{kind="delivery_stream_failing", severity!="note"} > 0
         for: 1m

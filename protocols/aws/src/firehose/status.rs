@@ -50,6 +50,7 @@ pub(super) struct Report {
     pub(super) error_prefix_failure: Option<String>,
     /// See [`DatabaseStatus`].
     pub(super) time_zone: Option<String>,
+    pub(super) replaced_identity: Option<String>,
     pub(super) last_rollback_ms: Option<u64>,
     pub(super) lost_replay_ms: Option<u64>,
     pub(super) positions_missing_ms: Option<u64>,
@@ -71,6 +72,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             errors,
             error_prefix_failure,
             time_zone,
+            replaced_identity,
             last_rollback_ms,
             lost_replay_ms,
             positions_missing_ms,
@@ -107,6 +109,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 mapping: mapping.to_owned(),
                 upserts: stream.destination.upserts(),
                 time_zone,
+                replaced_identity,
                 last_rollback_at: last_rollback_ms,
                 lost_replay_from: lost_replay_ms,
                 positions_missing_at: positions_missing_ms,

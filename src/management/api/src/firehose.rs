@@ -107,6 +107,9 @@ pub struct DatabaseStatus {
     pub upserts: bool,
     /// The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it.
     pub time_zone: Option<String>,
+    /// An identity column for which an inherited legacy mapping ignores the records' values.
+    #[serde(default)]
+    pub replaced_identity: Option<String>,
     /// When this leader last found that the database had lost committed records.
     pub last_rollback_at: Option<u64>,
     /// The beginning of a replay that this rollback has undone. The next replay clears it.

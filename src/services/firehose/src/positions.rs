@@ -74,4 +74,6 @@ pub struct DatabaseState {
     pub is_behind: bool,
     /// The zone in which it reads times without one, unless that is UTC or was chosen explicitly.
     pub time_zone: Option<String>,
+    /// An identity column whose values an inherited legacy mapping has replaced in this delivery.
+    pub replaced_identity: Option<String>,
 }

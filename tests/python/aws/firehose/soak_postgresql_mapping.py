@@ -1,5 +1,7 @@
 """For `make soak`: how records become rows of a real PostgreSQL."""
 
+import time
+
 import pytest
 
 from broker import Broker
@@ -67,6 +69,7 @@ def test_times_are_utc(broker, server):
 def test_uncertain_times_are_error_records(broker, server):
     table = Table(server, "a timestamptz, b timestamp, c date")
     numbers = [20484, 46053.5, 202601, "31012026", "202601311230", 253402300799, 20260131123000]
+    numbers.append(int(time.strftime("%Y%m%d%H")))
     zones = ["CET", "Europe/Berlin", "-5", "+1", "PM -0500"]
     records = [{column: it} for it in numbers for column in "abc"]
     records += [{"b": f"Jan 31 2026 11:30:00 {zone}"} for zone in zones]
@@ -230,6 +233,24 @@ def test_an_old_export_keeps_its_mapping(broker, server):
     entry = {"vhost": "/", "name": stream.name, "destination": to_table(table.url, "JSON 'auto'")}
     Operator(broker).api("POST", "definitions", {"delivery_streams": [entry]})
     check_legacy_until_switched(broker, table, stream)
+
+
+def test_the_legacy_mapping_reports_replaced_ids(broker, server):
+    def findings():
+        return str(Operator(broker).findings("delivery_stream", stream.name))
+
+    table = Table(server, "id int GENERATED ALWAYS AS IDENTITY, n int")
+    stream = table.stream(broker)
+    stream.delete_delivery_stream()
+    entry = {"vhost": "/", "name": stream.name, "destination": to_table(table.url, "JSON 'auto'")}
+    Operator(broker).api("POST", "definitions", {"delivery_streams": [entry]})
+    stream.put(*encoded({"id": 4711, "n": 1}))
+    eventually(lambda: "delivery_stream_identity" in findings(), PATIENCE_S)
+    set_options(stream, "JSON 'auto' MAPPING 'standard'")
+    stream.put(*encoded({"id": 4712, "n": 2}))
+    stream.wait_for(broker, delivered=2)
+    assert table.rows() == [(1, 1), (4712, 2)]
+    eventually(lambda: "delivery_stream_identity" not in findings(), PATIENCE_S)
 
 
 def test_an_upgrade_keeps_the_mapping(tmp_path, server):

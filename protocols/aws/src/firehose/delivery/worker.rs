@@ -172,7 +172,8 @@ impl Worker {
             (self.failing_at, self.retry_at, self.pause) = (None, Instant::now(), PAUSES.0);
             self.export_at = self.retry_at;
             self.checks = DatabaseChecks::new();
-            current.activity.report.lock().time_zone = None;
+            let mut report = current.activity.report.lock();
+            (report.time_zone, report.replaced_identity) = (None, None);
         }
         self.stream = current;
         true
@@ -396,6 +397,12 @@ impl Worker {
         let outcome = self.send(delivery, reservation).await?;
         if let Some(Outcome { database: Some(state), records_deaggregated, .. }) = &outcome {
             self.note_time_zone(state);
+            self.stream
+                .activity
+                .report
+                .lock()
+                .replaced_identity
+                .clone_from(&state.replaced_identity);
             if state.is_behind {
                 return self.reload(&target, &state.positions).await.map(|()| Duration::ZERO);
             }

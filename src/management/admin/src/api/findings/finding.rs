@@ -92,6 +92,7 @@ kinds! {
     DeliveryErrors "delivery_stream_errors" Warning,
     DeliveryRollback "delivery_stream_rollback" Warning,
     DeliveryTimeZone "delivery_stream_time_zone" Warning,
+    DeliveryIdentity "delivery_stream_identity" Warning,
     QueryMissed "query_missed" Urgent,
     QueryFailed "query_failed" Warning,
     QueryWithoutWorker "query_without_worker" Warning,

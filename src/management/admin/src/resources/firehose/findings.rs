@@ -46,7 +46,7 @@ impl Checks {
             let expired = one.counts.lost.saturating_sub(one.counts.unrecoverable);
             found.extend(overtaken(one, lost.observe(expired, MEMORY, now)));
             found.extend(rollback(one, now_ms).or_else(|| missing_positions(one, now_ms)));
-            found.extend(time_zone(one));
+            found.extend(time_zone(one).into_iter().chain(replaced_identity(one)));
             found.extend(backlog(one).into_iter().chain(secret(one)));
             // The pause after a restore has its own finding.
             if !is_paused_after_restore {
@@ -190,6 +190,17 @@ fn time_zone(of: &DeliveryReading) -> Option<Finding> {
     let advice = "Add MAPPING 'standard' to its CopyOptions to read them as UTC, or MAPPING \
                   'legacy' if they are local times.";
     Some(finding(of, Kind::DeliveryTimeZone, "does not load times as UTC", reason, advice))
+}
+
+fn replaced_identity(of: &DeliveryReading) -> Option<Finding> {
+    let column = quoted(of.database.as_ref()?.replaced_identity.as_ref()?);
+    let reason = format!(
+        "It has the legacy mapping, so the database generates the identity column {column}, \
+         although the records have values for it"
+    );
+    let advice = "Add MAPPING 'standard' to its CopyOptions to store these values, or MAPPING \
+                  'legacy' to keep the generated ones.";
+    Some(finding(of, Kind::DeliveryIdentity, "replaces the records' IDs", reason, advice))
 }
 
 fn failing(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {

@@ -115,7 +115,7 @@ impl<'o> Offsets<'o> {
             return Ok(Err(Problem::new("PostgreSQL.CopyFailed", why)));
         }
         let is_behind = differs && !(positions.is_empty() && self.checkpoint.lacks_positions);
-        Ok(Ok(DatabaseState { positions, is_behind, time_zone }))
+        Ok(Ok(DatabaseState { positions, is_behind, time_zone, replaced_identity: None }))
     }
 
     async fn is_restoring(&self) -> Result<bool, Error> {

@@ -23,6 +23,7 @@ use super::{Database, blame};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
 use crate::isolation::{Blame, Isolation};
+use crate::json;
 use crate::plan::Id;
 use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
 use crate::processors::Item;
@@ -197,6 +198,13 @@ impl Sinks {
     }
 }
 
+struct Columns {
+    /// With the legacy mapping, empty for all unless their names are needed.
+    loaded: Vec<Column>,
+    /// Those that the database generates.
+    omitted: Vec<Column>,
+}
+
 struct Load<'l> {
     client: &'l Client,
     budget: Arc<Budget>,
@@ -222,10 +230,11 @@ impl Load<'_> {
                 other => return Ok(other.map(Attempt::Behind)),
             }
         }
-        let writer = match self.columns().await? {
-            Ok(columns) => Writer::new(&self.database.command.table, self.options, columns),
+        let Columns { loaded, omitted } = match self.columns().await? {
+            Ok(columns) => columns,
             Err(problem) => return Ok(Err(problem)),
         };
+        let writer = Writer::new(&self.database.command.table, self.options, loaded);
         let (writer, lock) = (Arc::new(writer), Id::default().derive(self.stream, []).0 as i64);
         let mut begin = format!("{BEGIN}; SELECT pg_advisory_xact_lock({lock})");
         if self.options.mapping == Mapping::Standard {
@@ -274,16 +283,26 @@ impl Load<'_> {
             return Ok(Ok(Attempt::Rejected(rejected)));
         }
         self.client.batch_execute("COMMIT").await?;
+        after.replaced_identity = self.replaced_identity(&omitted, items);
         Ok(Ok(Attempt::Committed { before, after, ignored }))
     }
 
-    /// The columns to load. With the legacy mapping, empty for all unless their names are needed.
-    async fn columns(&self) -> Result<Result<Vec<Column>, Problem>, Error> {
+    /// An `omitted` identity column for which the first record has a value.
+    fn replaced_identity(&self, omitted: &[Column], items: &[Item]) -> Option<String> {
+        let column = omitted.iter().find(|column| column.is_identity)?;
+        let item = items.first().filter(|_| self.database.inherits_legacy_mapping())?;
+        let members = json::members(json::objects(&item.data).next()?.ok()?).ok()?;
+        let has_value = members.keys().any(|name| name.eq_ignore_ascii_case(&column.name));
+        has_value.then(|| column.name.clone())
+    }
+
+    async fn columns(&self) -> Result<Result<Columns, Problem>, Error> {
         let (command, options) = (&self.database.command, self.options);
         let is_standard = options.mapping == Mapping::Standard;
         let is_json = matches!(options.format, RowFormat::Json { .. });
         if !is_json && !is_standard {
-            return Ok(Ok(command.columns.iter().map(|name| Column::named(name)).collect()));
+            let loaded = command.columns.iter().map(|name| Column::named(name)).collect();
+            return Ok(Ok(Columns { loaded, omitted: Vec::new() }));
         }
         let key = options.conflict.as_ref().map_or(&[][..], |conflict| &conflict.key);
         let (table, mut all) = (identifiers(&command.table, "."), Vec::new());
@@ -313,12 +332,16 @@ impl Load<'_> {
         };
         Ok(match key.iter().find_map(|name| find(name).err()) {
             Some(problem) => Err(problem),
-            None if command.columns.is_empty() => Ok(all
-                .iter()
-                .filter(|(_, is_omitted)| !is_omitted)
-                .map(|it| it.0.clone())
-                .collect()),
-            None => command.columns.iter().map(find).collect(),
+            None if command.columns.is_empty() => {
+                let select = |is_omitted: bool| -> Vec<Column> {
+                    all.iter().filter(|it| it.1 == is_omitted).map(|it| it.0.clone()).collect()
+                };
+                Ok(Columns { loaded: select(false), omitted: select(true) })
+            }
+            None => {
+                let loaded: Result<_, _> = command.columns.iter().map(find).collect();
+                loaded.map(|loaded| Columns { loaded, omitted: Vec::new() })
+            }
         })
     }
 

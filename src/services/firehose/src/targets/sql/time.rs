@@ -56,7 +56,8 @@ impl TimeColumn {
     fn unix_time(self, text: &str, billionths: i128) -> Result<Option<Timestamp>, &'static str> {
         let digits = (billionths / NANOS).unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
         let per_second = match (self.unit, digits) {
-            (Some(Unit::Seconds), _) | (None, 9..=10) => 1,
+            (Some(Unit::Seconds), _) => 1,
+            (None, 9..=10) if !is_compact_hour(text, Timestamp::now()) => 1,
             (Some(Unit::Milliseconds), _) | (None, 13) => 1_000,
             (None, _) if billionths == 0 => 1,
             (None, _) if text.len() == 8 && text.parse::<Date>().is_ok() => return Ok(None),
@@ -76,6 +77,19 @@ impl TimeColumn {
         let seconds = i64::try_from(nanos / NANOS).ok();
         Ok(seconds.and_then(|seconds| Timestamp::new(seconds, (nanos % NANOS) as i32).ok()))
     }
+}
+
+/// Whether a number such as 2026013112 is more likely a date and an hour than a Unix time: it is
+/// at most ten years old as the first, and more than a year ahead as the second.
+fn is_compact_hour(text: &str, now: Timestamp) -> bool {
+    const YEAR: i64 = 365 * 24 * 3600;
+    let ahead = |second: i64| second - now.as_second();
+    if text.len() != 10 || !text.parse().is_ok_and(|second| ahead(second) > YEAR) {
+        return false;
+    }
+    let (day, hour) = text.split_at(8);
+    let time: Result<Timestamp, _> = format!("{day}T{hour}Z").parse();
+    time.is_ok_and(|time| (-10 * YEAR..YEAR).contains(&ahead(time.as_second())))
 }
 
 /// `None` if PostgreSQL has no offset to discard.
