@@ -1,9 +1,10 @@
-//! As in RabbitMQ, a policy that shortens a queue's TTL does not expire the existing backlog.
+//! A message has its queue's current TTL or the one at its arrival, whichever is longer. So, as in
+//! RabbitMQ, a policy that shortens the TTL does not expire the existing backlog.
 //!
 //! Policies reach queues some turns after their commit. So a durable queue logs the TTL that it has
 //! from a policy, and a shorter one has no effect until then, also under the next leader.
 
-use isthmus_model::{QueueId, Table, Time, Value};
+use isthmus_model::{Behaviour, QueueId, Table, Time, Value};
 
 use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
@@ -16,11 +17,13 @@ pub(super) const POLICY_TTL: &str = "amq.policy_ttl";
 
 const UNLIMITED: u64 = i64::MAX as u64;
 
+/// Beyond this many earlier TTLs, the oldest periods are merged and get the longer one.
+const EARLIER_MAX: usize = 200;
+
 /// The TTLs in a queue's attributes, in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LoggedTtls {
-    /// Until when, in log time, new messages got which TTL. The oldest entry is first, and has the
-    /// longest TTL.
+    /// Until when, in log time, new messages got which TTL. The oldest entry is first.
     earlier: Vec<(Time, u64)>,
     by_policy: Option<u64>,
 }
@@ -35,6 +38,17 @@ impl LoggedTtls {
         }
         LoggedTtls { earlier, by_policy: attributes.get(POLICY_TTL).and_then(number) }
     }
+}
+
+/// The value of [`EARLIER_TTLS`] with one more period.
+fn with_period(mut earlier: Vec<(Time, u64)>, until: Time, ms: u64) -> Value {
+    let until = earlier.last().map_or(until, |(last, _)| until.max(*last));
+    earlier.push((until, ms));
+    if earlier.len() > EARLIER_MAX {
+        let (_, oldest_ms) = earlier.remove(0);
+        earlier[0].1 = earlier[0].1.max(oldest_ms);
+    }
+    Value::List(earlier.iter().flat_map(|(until, ms)| [until.0, *ms]).map(Value::Uint).collect())
 }
 
 impl Queue {
@@ -56,6 +70,10 @@ impl Queue {
         self.rare()?.ttls.by_policy
     }
 
+    fn earlier_ttls(&self) -> &[(Time, u64)] {
+        self.rare().map_or(&[], |rare| rare.ttls.earlier.as_slice())
+    }
+
     fn ttl_to_log(&self) -> Option<u64> {
         let declared = self.def.options.message_ttl_ms;
         self.options().message_ttl_ms.filter(|ms| Some(*ms) != declared && self.logs_ttl())
@@ -73,8 +91,8 @@ impl Queue {
         if self.logs_ttl() {
             current = current.max(self.logged_ttl().or(self.def.options.message_ttl_ms)?);
         }
-        let mut earlier = self.rare().into_iter().flat_map(|rare| &rare.ttls.earlier);
-        match earlier.find(|(until, _)| enqueued_at <= *until) {
+        let earlier = self.earlier_ttls();
+        match earlier.get(earlier.partition_point(|(until, _)| *until < enqueued_at)) {
             Some((_, UNLIMITED)) => None,
             Some((_, ms)) => Some(current.max(*ms)),
             None => Some(current),
@@ -83,7 +101,7 @@ impl Queue {
 }
 
 impl Queues {
-    /// Puts a queue's new TTL into effect. If it is shorter, the backlog keeps the TTL `before`.
+    /// Puts a queue's new TTL into effect, and records that the backlog arrived with the TTL `before`.
     pub(crate) fn log_ttl(&mut self, turn: &mut Turn, id: QueueId, before: Option<u64>) {
         let Some(queue) = self.get(id) else { return };
         let mut changes = Table::default();
@@ -91,15 +109,19 @@ impl Queues {
             let ms = queue.ttl_to_log().map_or(Value::Null, Value::Uint);
             changes.0.push((POLICY_TTL.to_owned(), ms));
         }
-        let before = before.unwrap_or(UNLIMITED);
-        if queue.policies().spares_backlog
-            && queue.options().message_ttl_ms.is_some_and(|ms| ms < before)
-            && queue.may_hold_messages()
-        {
-            let earlier = queue.rare().into_iter().flat_map(|rare| &rare.ttls.earlier).copied();
-            let kept = earlier.filter(|(_, ms)| *ms > before).chain([(turn.clock.log, before)]);
-            let list = kept.flat_map(|(until, ms)| [until.0, ms]).map(Value::Uint).collect();
-            changes.0.push((EARLIER_TTLS.to_owned(), Value::List(list)));
+        // If a leader failed while it raised the TTL, only the log has the earlier one.
+        let before = queue.logged_ttl().or(before).unwrap_or(UNLIMITED);
+        let after = queue.options().message_ttl_ms.unwrap_or(UNLIMITED);
+        // Otherwise a message keeps the longest TTL that its queue has had since its arrival.
+        let is_by_arrival = turn.is_enabled(Behaviour::PolicyTtlBacklog)
+            && turn.is_enabled(Behaviour::ClientDefaults);
+        let is_shorter = after < before && queue.policies().spares_backlog;
+        if (is_shorter || (after > before && is_by_arrival)) && queue.may_hold_messages() {
+            let mut earlier = queue.earlier_ttls().to_vec();
+            earlier.retain(|(_, ms)| is_by_arrival || *ms > before);
+            // Messages of this very instant get the longer TTL.
+            let until = Time(turn.clock.log.0.saturating_sub(u64::from(!is_shorter)));
+            changes.0.push((EARLIER_TTLS.to_owned(), with_period(earlier, until, before)));
         }
         if !changes.is_empty() {
             self.change_attributes(turn, id, changes);
