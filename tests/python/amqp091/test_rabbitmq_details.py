@@ -116,6 +116,23 @@ def test_recover_keeps_what_an_open_transaction_acknowledges(
     assert get_all(channel, queue) == expected
 
 
+@pytest.mark.parametrize("has_flag", [True, False])
+def test_a_consumer_timeout_closes_the_channel(own_isthmus: Broker, has_flag: bool) -> None:
+    api(own_isthmus, "behaviours/client-defaults", {"enabled": has_flag}, "PUT")
+    channel = confirming(own_isthmus)
+    channel.queue_declare("jobs", arguments={"x-consumer-timeout": 200})
+    channel.basic_publish("", "jobs", b"slow")
+    worker = channel.connection.channel()
+    worker.basic_consume("jobs", lambda *_: None)
+    if has_flag:
+        with channel_closes(406, "timed out"):
+            worker.start_consuming()
+    else:
+        worker.start_consuming()
+        assert worker.is_open
+    eventually(lambda: message_count(channel, "jobs") == 1)
+
+
 @pytest.mark.parametrize("by", ["setting", "policy"])
 def test_a_key_is_held_while_its_message_is_queued(tmp_path: Path, by: str) -> None:
     settings = {"amqp.deduplicate_while_queued": str(by == "setting").lower()}

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic};
-use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
+use isthmus_contract::{
+    Attach, AttachMode, Command, Credit, Delivery, DetachReason, Outbox, Reply,
+};
 use isthmus_model::federation::{MESH_CONSUMER, MESH_WATCHER};
 use isthmus_model::stream::{NEEDS_PREFETCH, Offset};
 use isthmus_model::{
@@ -248,7 +250,7 @@ impl Amqp091Session {
 
     /// The broker ended a consumer by itself: clients that understand it are told (RabbitMQ's
     /// <https://www.rabbitmq.com/docs/consumer-cancel>).
-    pub(super) fn consumer_ended(&mut self, consumer: ConsumerId) {
+    pub(super) fn consumer_ended(&mut self, consumer: ConsumerId, reason: DetachReason) {
         let Some(known) = self.consumers.get(&consumer) else { return };
         if let Role::Get(_) = known.role {
             // The queue was deleted during the get, which finds it empty.
@@ -262,7 +264,14 @@ impl Amqp091Session {
             .is_some_and(|c| c.consumers.get(&tag).is_some_and(|id| *id == consumer));
         let told = self.peer.cancel_notify && current;
         self.forget_consumer(consumer);
-        if told {
+        // Many frameworks consume again after a channel error, but ignore `basic.cancel`.
+        if current && reason == DetachReason::TimedOut && (self.config.closes_on_timeout || !told) {
+            let text = format!(
+                "delivery acknowledgement on channel {number} timed out. Acknowledge sooner, or \
+                 raise the consumer timeout of consumer '{tag}' or its queue"
+            );
+            self.fail_channel(number, &Fault::new(ReplyCode::PreconditionFailed, text));
+        } else if told {
             let cancel = basic::Cancel { consumer_tag: (&*tag).into(), nowait: true };
             // If the client has deleted the queue itself, delete-ok comes first: some clients close
             // the channel when a consumer is cancelled, and would miss it.

@@ -21,7 +21,7 @@ impl Amqp091Session {
                 }
             }
             Event::CreditState { consumer, ready, .. } => self.got(consumer, ready),
-            Event::Detached { consumer, .. } => self.consumer_ended(consumer),
+            Event::Detached { consumer, reason } => self.consumer_ended(consumer, reason),
             Event::Pressure(shortage) => self.pressure_changed(shortage),
             Event::Closed(reason) => self.closed_by_broker(reason),
         }

@@ -182,7 +182,7 @@ impl Dispatcher {
                 Credit::Explicit { credit, .. } => Some(credit),
                 Credit::UpTo { .. } | Credit::Unlimited => None,
             },
-            timeout_ms: consumer.lease_ms.filter(|_| consumer.times_out),
+            timeout_ms: consumer.timeout_ms(queue),
             priority: consumer.priority,
             unacked: consumer.unsettled,
             silent_for: (consumer.unsettled > 0)

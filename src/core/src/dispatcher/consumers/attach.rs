@@ -74,9 +74,6 @@ impl ConsumerManager<'_> {
         if let Some(reason) = queue.why_not_federated().filter(|_| is_link) {
             return Err(CommandError::Precondition(reason.to_owned()));
         }
-        let own_timeout_ms = milliseconds(&attach.arguments, CONSUMER_TIMEOUT);
-        let timeout_ms =
-            own_timeout_ms.or_else(|| queue.rare().and_then(|rare| rare.consumer_timeout_ms));
         self.consumers.last_number += 1;
         let number = self.consumers.last_number;
         let key = self.consumers.table.insert(Consumer {
@@ -92,8 +89,8 @@ impl ConsumerManager<'_> {
             yields: attach.asks_for(YIELDING_CONSUMER),
             priority,
             credit: attach.credit,
-            lease_ms: attach.lease_ms.or(timeout_ms),
-            times_out: attach.lease_ms.is_none() && timeout_ms.is_some(),
+            lease_ms: attach.lease_ms,
+            own_timeout_ms: milliseconds(&attach.arguments, CONSUMER_TIMEOUT),
             unsettled: 0,
             progress_at: self.turn.clock.monotonic,
             slowest: std::time::Duration::ZERO,

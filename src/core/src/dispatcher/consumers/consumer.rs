@@ -9,7 +9,7 @@ use isthmus_model::{
     AttachMode, ConsumerId, Credit, QueueId, SessionId, SharedFilter, Time, WindowId,
 };
 
-use crate::dispatcher::queues::{Keys, Ranges};
+use crate::dispatcher::queues::{Keys, Queue, Ranges};
 use crate::dispatcher::streams::Reader;
 
 /// The order in which consumers become the single active one, the smallest first: by priority, then the
@@ -37,10 +37,10 @@ pub(crate) struct Consumer {
     /// Higher ones are served first.
     pub(crate) priority: i64,
     pub(crate) credit: Credit,
-    /// How long it may hold a message, in milliseconds.
+    /// After how many milliseconds a message that it holds is requeued. This replaces any timeout.
     pub(crate) lease_ms: Option<u64>,
-    /// Whether it is ended if it holds one for longer.
-    pub(crate) times_out: bool,
+    /// Its `x-consumer-timeout`, which replaces its queue's.
+    pub(super) own_timeout_ms: Option<u64>,
     /// Deliveries that it has not settled.
     pub(crate) unsettled: u32,
     /// When it last settled one, or got the first of them, in monotonic time.
@@ -89,6 +89,17 @@ impl Consumer {
     #[inline]
     pub(crate) fn is_mesh_link(&self) -> bool {
         self.role == ConsumerRole::MeshLink
+    }
+
+    /// It is ended if it holds a message for longer than this.
+    #[inline]
+    pub(crate) fn timeout_ms(&self, queue: &Queue) -> Option<u64> {
+        self.own_timeout_ms.or(queue.consumer_timeout_ms()).filter(|_| self.lease_ms.is_none())
+    }
+
+    #[inline]
+    pub(crate) fn has_queue_timeout(&self) -> bool {
+        self.lease_ms.is_none() && self.own_timeout_ms.is_none()
     }
 
     /// Browsers and operators' jobs, which look with a filter, also work on a paused queue.

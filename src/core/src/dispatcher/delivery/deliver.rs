@@ -195,7 +195,8 @@ impl Deliverer<'_> {
         let epoch = self.turn.epoch();
         let consumer = &self.consumers[key];
         let session = consumer.session;
-        let lease = consumer.lease_ms.filter(|_| consumer.mode == AttachMode::Consume);
+        let lease = consumer.lease_ms.or_else(|| consumer.timeout_ms(self.queues.get(id)?));
+        let lease = lease.filter(|_| consumer.mode == AttachMode::Consume);
         let now = self.turn.clock.monotonic;
         let deadline = lease.map_or(Time::NEVER, |ms| now + Duration::from_millis(ms));
         if redelivered && consumer.flags_failed_only && run.delivery_count == 0 {
@@ -215,6 +216,7 @@ impl Deliverer<'_> {
                     consumer_number: consumer.number,
                     window: consumer.window(),
                     is_link: consumer.is_mesh_link(),
+                    has_queue_timeout: consumer.has_queue_timeout(),
                 };
                 let (first, len) = (run.first, run.len);
                 self.consumer_manager()

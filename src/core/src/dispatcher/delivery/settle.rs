@@ -158,7 +158,7 @@ impl Deliverer<'_> {
         }
         for Holder { consumer, consumer_number, .. } in due.iter().map(|run| run.holder) {
             let late = self.consumers.get(consumer).filter(|c| c.number == consumer_number);
-            if late.is_some_and(|late| late.times_out) {
+            if late.and_then(|late| late.timeout_ms(self.queues.get(id)?)).is_some() {
                 self.consumer_manager().cancel_consumer(consumer, DetachReason::TimedOut);
                 self.declarations().delete_if_abandoned(id);
             }

@@ -1,6 +1,7 @@
 //! Checkouts: deliveries that are not settled yet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use isthmus_model::{LeaseEpoch, Sequence, SessionId, Time, WindowId};
 
@@ -33,11 +34,21 @@ pub(crate) struct Holder {
     pub(crate) window: Option<WindowId>,
     /// Whether the consumer is a mesh link.
     pub(crate) is_link: bool,
+    /// Whether the deadline follows the queue's consumer timeout.
+    pub(crate) has_queue_timeout: bool,
 }
 
 impl Checkout {
     fn end(&self) -> Sequence {
         self.first + u64::from(self.len)
+    }
+
+    /// Its deadline if its queue has this consumer timeout.
+    pub(crate) fn deadline_with(&self, timeout_ms: Option<u64>) -> Time {
+        if !self.holder.has_queue_timeout {
+            return self.deadline;
+        }
+        timeout_ms.map_or(Time::NEVER, |ms| self.since + Duration::from_millis(ms))
     }
 }
 
@@ -203,6 +214,17 @@ impl Checkouts {
         due
     }
 
+    /// Applies a changed consumer timeout of the queue. Returns when a timer is to be set, if at all.
+    pub(crate) fn set_timeout(&mut self, timeout_ms: Option<u64>) -> Option<Time> {
+        for run in self.runs.values_mut() {
+            run.deadline = run.deadline_with(timeout_ms);
+        }
+        let limited = self.runs.values().filter(|run| run.deadline != Time::NEVER);
+        self.by_deadline = limited.map(|run| (run.deadline, run.first)).collect();
+        let (first, _) = *self.by_deadline.first()?;
+        self.needs_timer(first).then_some(first)
+    }
+
     /// Notes that a timer is needed for a lease that ends at `deadline`; returns whether it is to be set.
     /// There is one for each queue, however much it delivers.
     pub(crate) fn needs_timer(&mut self, deadline: Time) -> bool {
@@ -256,6 +278,7 @@ mod tests {
             consumer_number: 1,
             window: None,
             is_link: false,
+            has_queue_timeout: false,
         };
         let (epoch, deadline) = (LeaseEpoch(epoch), Time::NEVER);
         Checkout { first, len, epoch, deadline, since: Time(0), holder }

@@ -431,6 +431,11 @@ impl Queue {
         self.policy_effects.as_ref().map_or(&NONE, |policy_effects| &policy_effects.policies)
     }
 
+    #[inline]
+    pub(crate) fn consumer_timeout_ms(&self) -> Option<u64> {
+        self.rare()?.consumer_timeout_ms
+    }
+
     /// Its unsettled deliveries, to be changed.
     pub(crate) fn checkouts_mut(&mut self) -> &mut Checkouts {
         self.checkouts.get_or_insert_default()

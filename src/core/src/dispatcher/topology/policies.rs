@@ -296,10 +296,14 @@ impl Catalog {
         let Some(queue) = queues.get_mut(id) else { return };
         let before = queue.options().expires_ms;
         let had_topic = queue.topic_by_policy().is_some();
+        let timeout_before = queue.consumer_timeout_ms();
         queue.set_policies(self.policies.of_queue(&queue.vhost, &queue.def));
         if had_topic || queue.topic_by_policy().is_some() || is_pattern(&queue.def.name) {
             self.rebinding.push(id);
         }
+        let timeout_ms = queue.consumer_timeout_ms();
+        let checkouts = queue.checkouts.as_mut().filter(|_| timeout_ms != timeout_before);
+        let times_out_at = checkouts.and_then(|checkouts| checkouts.set_timeout(timeout_ms));
         let expires_ms = queue.options().expires_ms;
         if expires_ms != before {
             let timer_at = expires_ms.map(|ms| now + Duration::from_millis(ms));
@@ -307,6 +311,9 @@ impl Catalog {
             if let Some(timer_at) = timer_at {
                 queues.wake_at(timer_at, id);
             }
+        }
+        if let Some(at) = times_out_at {
+            queues.wake_at(at.max(now), id);
         }
         queues.restart_idle_time(turn, id);
         queues.configure_deduplication(turn, id);

@@ -526,6 +526,8 @@ impl Coordinator<'_> {
             return false;
         };
         checkout.holder.window = consumer.window();
+        let timeout_ms = self.queues.get(id).and_then(|queue| queue.consumer_timeout_ms());
+        checkout.deadline = checkout.deadline_with(timeout_ms);
         self.consumer_manager().count_unsettled(holder.consumer, checkout.len);
         self.consumer_manager().check_out(id, checkout);
         true
