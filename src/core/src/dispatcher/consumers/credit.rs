@@ -237,6 +237,8 @@ impl ConsumerManager<'_> {
         {
             consumer.note_settled(c.len, self.turn.clock.monotonic);
             self.wake_consumer(holder.consumer);
+        } else {
+            self.queues.note_settled(self.turn, queue);
         }
         self.queues.mark_dirty(queue);
         if let Some(window) = holder.window {

@@ -395,6 +395,9 @@ impl Deliverer<'_> {
         // poison messages.
         let is_exempt =
             self.sessions.interrupted.contains(&session) || self.retries_only_poison(ledger, id);
+        if !taken.is_empty() {
+            self.queues.note_settled(self.turn, id);
+        }
         for checkout in &taken {
             if is_exempt {
                 self.turn.budget.add_steps(1);

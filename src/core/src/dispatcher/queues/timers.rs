@@ -8,6 +8,7 @@ use isthmus_model::{QueueId, Time};
 
 use super::Queues;
 use crate::dispatcher::turn::Turn;
+use crate::policy::is_quorum;
 
 /// When which queue is to be served. An outdated timer does no harm: the queue is served and nothing
 /// is due.
@@ -67,6 +68,13 @@ impl Queues {
             let at = now + Duration::from_millis(expires_ms);
             expiry.timer_at = at;
             self.wake_at(at, id);
+        }
+    }
+
+    /// A delivery has ended that no attached consumer held. Until now, it has kept a quorum queue in use.
+    pub(crate) fn note_settled(&mut self, turn: &Turn, id: QueueId) {
+        if self.get(id).is_some_and(|it| it.options().expires_ms.is_some() && is_quorum(&it.def)) {
+            self.renew_expiry(turn, id);
         }
     }
 

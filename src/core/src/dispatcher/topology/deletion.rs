@@ -11,6 +11,7 @@ use isthmus_model::{
 use super::atomic_deletion::may_be_sliced;
 use super::{DECLARATION_BYTES, Declarations, Definition, TopologyEditor};
 use crate::dispatcher::turn::Effect;
+use crate::policy::is_quorum;
 use crate::topology::{Removed, TopologyError, holding_queue};
 use crate::{Fact, Ledger};
 
@@ -224,8 +225,13 @@ impl Declarations<'_> {
         let Some(expires_ms) = queue.options().expires_ms else { return };
         let is_waited_for = queue.leased().is_some_and(|leased| !leased.takers.is_empty());
         let is_used = !queue.consumers.is_empty() || is_waited_for || self.clients.is_held(id);
+        // As in RabbitMQ, a classic queue expires regardless of unacknowledged messages.
+        let is_processed = queue.unacked() > 0 && is_quorum(&queue.def);
         let expiry = queue.rare_mut().expiry.as_mut();
         let Some(expiry) = expiry.filter(|e| e.timer_at <= now) else { return };
+        if is_processed {
+            expiry.used_at = now;
+        }
         let due = expiry.used_at + Duration::from_millis(expires_ms);
         if !is_used && due <= now {
             queue.rare_mut().has_expired = true;
