@@ -25,8 +25,8 @@ def oauth2(service: Service) -> dict[str, str]:
     return {"auth.oauth2.jwks_url": url, "auth.oauth2.resource_server_id": "isthmus"}
 
 
-def backend_finding(broker: Broker) -> dict[str, Any] | None:
-    findings = api(broker, "findings")["findings"]
+def backend_finding(broker: Broker, title: str = "") -> dict[str, Any] | None:
+    findings = [each for each in api(broker, "findings")["findings"] if title in each["title"]]
     return next((each for each in findings if each["kind"] == "auth_backend"), None)
 
 
@@ -78,13 +78,32 @@ def test_failing_backends_are_reported_until_they_recover(tmp_path: Path) -> Non
 
 
 @pytest.mark.heavy
-def test_a_new_leader_has_the_signing_keys(tmp_path: Path) -> None:
+def test_standbys_follow_a_key_rotation_and_report_failures(tmp_path: Path) -> None:
     provider = Provider(tmp_path)
     with Service() as service:
         service.decide = lambda *_: (200, provider.jwks_file.read_text())
-        with Cluster(tmp_path, oauth2(service) | {"auth.backends": "internal,oauth2"}) as cluster:
-            loaded = "loaded the keys for access tokens"
-            eventually(lambda: all(loaded in node.log() for node in cluster.running))
+        settings = oauth2(service) | {
+            "auth.backends": "internal,oauth2",
+            "auth.oauth2.min_refresh_interval": "1s",
+        }
+        with Cluster(tmp_path, settings) as cluster:
+
+            def have_loaded(times: int) -> bool:
+                loaded = "loaded the keys for access tokens"
+                return all(node.log().count(loaded) >= times for node in cluster.running)
+
+            eventually(lambda: have_loaded(1))
+            provider = Provider(tmp_path, "two")
+            connect(cluster.leader().amqp_port, "", provider.token()).close()
+            eventually(lambda: have_loaded(2), 30)
             service.decide = down
-            with connect(cluster.transfer().amqp_port, "", provider.token()) as connection:
-                connection.channel().queue_declare("q")
+            leader = cluster.transfer()
+            connect(leader.amqp_port, "", provider.token()).close()
+
+            cluster.standby().restart()
+            title = "signing keys cannot be refreshed on node"
+            eventually(lambda: backend_finding(leader, title), 60)
+            finding = backend_finding(leader, title)
+            assert finding["severity"] == "warning" and "503" in finding["reason"]
+            service.decide = lambda *_: (200, provider.jwks_file.read_text())
+            eventually(lambda: backend_finding(leader) is None, 30)

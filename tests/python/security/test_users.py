@@ -22,16 +22,17 @@ ALL = "isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*/*"
 class Provider:
     """Makes tokens; its public key is in a file."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, key_id="one"):
+        self.key_id = key_id
         self.key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         public = json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(self.key.public_key()))
         self.jwks_file = directory / "jwks.json"
-        self.jwks_file.write_text(json.dumps({"keys": [{**public, "kid": "one", "use": "sig"}]}))
+        self.jwks_file.write_text(json.dumps({"keys": [{**public, "kid": key_id, "use": "sig"}]}))
 
     def token(self, scope=ALL, user="ann", seconds=60, **claims):
         claims = {"sub": user, "aud": "isthmus", "iss": "https://provider", "scope": scope,
                   "exp": int(time.time()) + seconds, **claims}
-        return jwt.encode(claims, self.key, algorithm="RS256", headers={"kid": "one"})
+        return jwt.encode(claims, self.key, algorithm="RS256", headers={"kid": self.key_id})
 
 
 @pytest.fixture(scope="module")

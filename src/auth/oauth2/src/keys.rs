@@ -1,5 +1,6 @@
 //! The provider's keys, kept up to date.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -142,6 +143,8 @@ struct Current {
     /// When the keys were last known to be the provider's.
     at: Option<Instant>,
     last_error: Option<String>,
+    /// Keys that only other nodes have, and that have already caused a refresh.
+    missing: BTreeSet<String>,
 }
 
 impl Keys {
@@ -215,6 +218,22 @@ impl Keys {
         if is_old || self.last_error().is_some() {
             self.load(&mut attempt).await;
         }
+    }
+
+    pub(crate) fn ids(&self) -> BTreeSet<String> {
+        let current = self.current.read();
+        current.keys.iter().flat_map(|set| &set.keys).filter_map(|key| key.id.clone()).collect()
+    }
+
+    /// Makes a refresh due if one of `ids` is unknown. That happens once for each key, because it
+    /// may also be one that the provider has withdrawn.
+    pub(crate) fn expect(&self, ids: &BTreeSet<String>) {
+        let missing = ids - &self.ids();
+        let mut current = self.current.write();
+        if !missing.is_subset(&current.missing) {
+            current.at = None;
+        }
+        current.missing = missing;
     }
 
     /// Why the last refresh failed, if it did.

@@ -1,5 +1,6 @@
 //! Verifies tokens.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -52,6 +53,17 @@ impl Verifier {
     #[must_use]
     pub fn refresh_error(&self) -> Option<String> {
         self.keys.last_error()
+    }
+
+    /// The IDs of the current keys.
+    #[must_use]
+    pub fn key_ids(&self) -> BTreeSet<String> {
+        self.keys.ids()
+    }
+
+    /// Lets [`Verifier::keep_keys_fresh`] refresh early if other nodes have keys that this one lacks.
+    pub fn expect_keys(&self, ids: &BTreeSet<String>) {
+        self.keys.expect(ids);
     }
 
     /// Verifies a token. Fetches keys if the token's key is unknown, at most every

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use isthmus_broker::{Limits, Peer, Rates, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
+use isthmus_oauth2::Verifier;
 
 use crate::{LoginClass, Outage, SharedDirectory};
 
@@ -39,6 +40,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Why it keeps failing on this node, if it does.
     fn outage(&self) -> Option<Outage> {
+        None
+    }
+
+    /// What holds its signing keys, if it accepts access tokens.
+    fn token_verifier(&self) -> Option<&Verifier> {
         None
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use isthmus_broker::{Authenticate, Login, Peer, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
+use isthmus_oauth2::Verifier;
 use tokio::time::Instant;
 
 use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
@@ -52,6 +53,11 @@ impl Logins {
     /// The backends that keep failing on this node, by name.
     pub fn outages(&self) -> Vec<(&'static str, Outage)> {
         self.backends.iter().filter_map(|it| Some((it.name(), it.outage()?))).collect()
+    }
+
+    /// What holds this node's signing keys, if a backend accepts access tokens.
+    pub fn token_verifier(&self) -> Option<&Verifier> {
+        self.backends.iter().find_map(|it| it.token_verifier())
     }
 
     /// Runs the backends' background work for as long as it is polled.

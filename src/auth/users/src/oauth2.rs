@@ -69,6 +69,10 @@ impl Backend for OAuth2 {
         })
     }
 
+    fn token_verifier(&self) -> Option<&Verifier> {
+        Some(&self.verifier)
+    }
+
     fn maintenance(&self) -> Option<Maintenance> {
         let verifier = Arc::clone(&self.verifier);
         Some(Box::pin(async move { verifier.keep_keys_fresh().await }))

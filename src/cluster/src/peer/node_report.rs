@@ -1,6 +1,6 @@
 //! What only a node itself knows about its ability to serve clients, restart and take over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,10 @@ pub struct NodeReport {
     pub repair_bytes: u64,
     /// It lacks the secret of the key ring.
     pub is_key_ring_locked: bool,
+    /// The IDs of its OAuth 2.0 signing keys.
+    pub signing_key_ids: BTreeSet<String>,
+    /// Why it cannot refresh those keys.
+    pub signing_key_error: Option<String>,
     /// The tasks that have panicked recently, with their totals since the start.
     pub failed_tasks: BTreeMap<String, u64>,
     /// Digests of the settings that must agree, by key. They are comparable within one release.

@@ -13,11 +13,15 @@ use crate::api::findings::words::{bytes, counted, duration};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 use crate::process::ProcessUsage;
+use crate::resources::users::backend_findings;
 
 const DAY_S: u64 = 24 * 3_600;
 
 /// Certificates should be renewed this early.
 const RENEW_WITHIN_S: u64 = 14 * DAY_S;
+
+/// Keeps reports small if a provider has very many keys.
+const SIGNING_KEYS_MAX: usize = 100;
 
 /// How long a panic is reported.
 const PANIC_SHOWN: Duration = Duration::from_secs(600);
@@ -31,7 +35,8 @@ impl Api {
         let failures = isthmus_tasks::failures().into_iter();
         let recent = failures.filter(|(_, it)| it.latest_at.elapsed() < PANIC_SHOWN);
         let repairable = self.broker()?.membership().filter(|it| it.status().peers.len() > 1);
-        let report = NodeReport {
+        let verifier = self.auth_backends.get().and_then(|it| it.token_verifier());
+        let mut report = NodeReport {
             repair_bytes: repairable.map_or(0, isthmus_broker::Membership::repair_bytes),
             failed_tasks: recent.map(|(task, it)| (task.to_owned(), it.count)).collect(),
             version: self.status.version().to_owned(),
@@ -39,8 +44,20 @@ impl Api {
             is_key_ring_locked: self.key_ring().state() == RingState::Locked,
             ..report.unwrap_or_default()
         };
+        if let Some(verifier) = verifier {
+            report.signing_key_ids =
+                verifier.key_ids().into_iter().take(SIGNING_KEYS_MAX).collect();
+            report.signing_key_error = verifier.refresh_error();
+        }
         if let Some(membership) = self.broker()?.membership() {
-            membership.member().health().set_node_report(report.clone());
+            let health = membership.member().health();
+            health.set_node_report(report.clone());
+            // Only the leader sees the tokens that reveal a key rotation.
+            if let Some(verifier) = verifier {
+                let peers = membership.status().peers;
+                let reports = peers.iter().filter_map(|peer| health.node_report(peer.peer.id));
+                verifier.expect_keys(&reports.flat_map(|it| it.signing_key_ids).collect());
+            }
         }
         Ok(report)
     }
@@ -55,6 +72,7 @@ pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiErro
         let name = name_of(&status, peer);
         let Some(report) = membership.member().health().node_report(peer.peer.id) else { continue };
         let mut findings = of_node(&report, refuses_cas);
+        findings.extend(report.signing_key_error.as_deref().map(backend_findings::of_standby));
         // A replica's site may differ on purpose.
         if !peer.is_replica && report.version == own.version {
             findings.extend(settings(&own.settings, &report.settings));

@@ -12,6 +12,9 @@ use crate::api::findings::words::quoted;
 /// Long enough for a failed refresh to be retried.
 const KEY_REFRESH_GRACE: Duration = Duration::from_secs(30);
 
+const ADVICE: &str =
+    "Check the backend's server, the network path to it, and its settings under [auth].";
+
 impl Api {
     /// Reports the outages of these backends as findings.
     pub fn set_auth_backends(&self, backends: Arc<Logins>) {
@@ -19,7 +22,20 @@ impl Api {
     }
 }
 
-/// One finding for all backends.
+/// For another node that cannot refresh its signing keys.
+pub(crate) fn of_standby(error: &str) -> Finding {
+    let finding = Finding::new(
+        Kind::AuthBackend,
+        About::Node(None),
+        "OAuth 2.0 signing keys cannot be refreshed",
+        "If this node becomes the leader, it will reject tokens whose keys it lacks.",
+        ADVICE,
+    );
+    let detail = Some(format!("Last error: {}", quoted(error)));
+    Finding { severity: Severity::Warning, detail, ..finding.after(KEY_REFRESH_GRACE) }
+}
+
+/// One finding for all backends of the leader.
 pub(crate) fn check(api: &Api) -> Option<Finding> {
     let outages = api.auth_backends.get()?.outages();
     if outages.is_empty() {
@@ -38,7 +54,7 @@ pub(crate) fn check(api: &Api) -> Option<Finding> {
             Impact::Permissions => format!("The backend {name} cannot check permissions."),
             Impact::KeyRefresh => format!("The backend {name} cannot refresh its signing keys."),
         }),
-        "Check the backend's server, the network path to it, and its settings under [auth].",
+        ADVICE,
     );
     let detail = each(|name, outage| format!("Last error of {name}: {}", quoted(&outage.error)));
     let grace = if spares_clients { KEY_REFRESH_GRACE } else { Duration::ZERO };
