@@ -8,6 +8,8 @@ from hypothesis.strategies import SearchStrategy
 QUEUES = ("q1", "q2", "q3")
 # A TTL ends at once, before the next step, or never.
 SHORT_MS, LONG_MS = 120, 3_600_000
+# A timer that outlasts a few steps, and ends during the step `wait`.
+TIMER_MS = 2000
 
 
 def pick(*choices: Any) -> SearchStrategy:
@@ -234,6 +236,34 @@ STEP = pick(
 )
 
 
+def timed_steps() -> SearchStrategy:
+    """Policies and consumers change while a timer is running."""
+
+    def around(key: str) -> SearchStrategy:
+        policy = record(
+            do="policy",
+            pattern="^q",
+            apply_to="queues",
+            number=1,
+            definition=pick(*values(key, TIMER_MS, TIMER_MS, LONG_MS)),
+        )
+        consumer = {"consumer": "c1", "protocol": "amqp091", "prefetch": 1, "auto_ack": False}
+        subscribe = record(do="subscribe", queue="q1", **consumer)
+        publish = record(protocol="amqp091", exchange="", key="q1", **MESSAGE | {"properties": {}})
+        change = pick(policy, policy, record(do="delete_policy", number=1))
+        if key == "expires":
+            change = pick(policy, record(do=pick("cancel", "disconnect"), consumer="c1"))
+        kind = pick(*values("x-queue-type", "quorum", "classic"))
+        return st.tuples(
+            st.tuples(record(do="queue", queue="q1", durable=True, arguments=kind), policy),
+            st.tuples(publish) if key == "message-ttl" else st.tuples(subscribe, publish),
+            st.lists(change, min_size=1, max_size=3),
+            st.just([{"do": "wait"}]),
+        )
+
+    return pick(*map(around, ("message-ttl", "consumer-timeout", "expires")))
+
+
 def scenarios() -> SearchStrategy:
     def usually(step: SearchStrategy) -> SearchStrategy:
         """Shrinking can remove the step."""
@@ -250,5 +280,5 @@ def scenarios() -> SearchStrategy:
         pick(*[[]] * 9, [{"do": "restart"}]),
         st.lists(STEP, max_size=6),
     )
-    steps = parts.map(lambda found: [step for part in found for step in part])
+    steps = pick(*[parts] * 29, timed_steps()).map(lambda found: [step for part in found for step in part])
     return record(default_queue_type=pick(*["classic"] * 7, "quorum"), steps=steps)

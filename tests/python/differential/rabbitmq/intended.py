@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from differential.rabbitmq.generate import SHORT_MS
+from differential.rabbitmq.generate import SHORT_MS, TIMER_MS
 from differential.rabbitmq.history import Moment, Observations, moments
 
 INTENDED: dict[str, Callable] = {}
@@ -351,9 +351,11 @@ def dead_letters_beyond_limit(at: Moment) -> bool:
 
 @divergence
 def raised_ttl(at: Moment) -> bool:
-    has_changed = len(at.did(do="policy") + at.did(do="delete_policy")) > 1
+    changes = [step for step in at.steps if step["do"] in ("policy", "delete_policy")]
     return (
-        has_changed
+        len(changes) > 1
+        # A longer TTL ends with its policy.
+        and changes[-1].get("definition") != {"message-ttl": TIMER_MS}
         and not at.does(do="publish")
         and any(at.surplus(q) > 0 for q in at.queues("message-ttl"))
     )

@@ -18,7 +18,7 @@ from pika import spec
 
 import rawamqp10
 from differential.rabbitmq.clients import CLIENTS, Amqp091, Amqp10, Client, Refused, Step, Stomp
-from differential.rabbitmq.generate import QUEUES, SHORT_MS
+from differential.rabbitmq.generate import QUEUES, SHORT_MS, TIMER_MS
 
 EVERYTHING = dict.fromkeys(("configure", "write", "read"), ".*")
 TIMES = ("time", "first-time", "last-time", "x-opt-rabbitmq-received-time")
@@ -305,6 +305,9 @@ class Run:
 
     def disconnect(self, step: Step) -> None:
         self.close(step.consumer)
+
+    def wait(self, _step: Step) -> None:
+        time.sleep(TIMER_MS / 1000 + self.patience**0.5)
 
     def restart(self, _step: Step) -> None:
         self.close_applications()

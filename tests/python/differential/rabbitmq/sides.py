@@ -40,6 +40,11 @@ gen_tcp:controlling_process(Listener, spawn(fun Serve() ->
     {ok, Socket} = gen_tcp:accept(Listener),
     gen_tcp:recv(Socket, 1), Idle(3), gen_tcp:send(Socket, "."), gen_tcp:close(Socket), Serve() end)).
 """
+# By default, RabbitMQ checks consumer timeouts once a minute, and quorum queues' expiry every 5 s.
+TICKS = """
+application:set_env(rabbit, channel_tick_interval, 500),
+application:set_env(rabbit, quorum_tick_interval, 500).
+"""
 
 
 class Peer(RabbitMq):
@@ -118,6 +123,7 @@ def peer(directory: Path) -> Iterator[Callable]:
     server = Peer(directory).start()
     try:
         server.evaluate(BARRIER % server.ports["barrier"])
+        server.evaluate(TICKS)
         yield runner(server)
     finally:
         server.stop()

@@ -140,3 +140,94 @@ fn deduplication_keys_and_translated_patterns_need_format_6() {
         assert_eq!(checked.is_ok(), format == FORMAT_6);
     }
 }
+
+fn set_policy(rig: &mut Rig, key: &str, ms: Option<i64>) {
+    let policy = ms.map(|ms| {
+        let definition = Value::Map(table(&[(key, Value::Int(ms))]));
+        table(&[("pattern", Value::String("^q$".into())), ("definition", definition)])
+    });
+    rig.set("anna", SettingKind::Policy, "p", policy);
+    rig.run();
+}
+
+fn pass_ms(rig: &mut Rig, ms: u64) {
+    rig.advance_ms(ms);
+    rig.run();
+}
+
+#[test]
+fn a_longer_ttl_outlasts_its_policy_only_for_messages_that_arrived_with_it() {
+    for longer in [None, Some(60_000)] {
+        let left = on_and_off(Behaviour::ClientDefaults, |rig| {
+            rig.declare("anna", queue("q"));
+            for ms in [Some(100), longer] {
+                set_policy(rig, "message-ttl", ms);
+                rig.publish("anna", numbered("q", 1));
+                rig.run();
+                pass_ms(rig, 50);
+            }
+            pass_ms(rig, 1000);
+            assert_eq!(rig.counts("q"), (2, 0));
+            rig.crash();
+            rig.open("anna");
+            set_policy(rig, "message-ttl", Some(100));
+            pass_ms(rig, 1000);
+            rig.counts("q")
+        });
+        assert_eq!(left, [(1, 0), (2, 0)]);
+    }
+}
+
+#[test]
+fn a_changed_consumer_timeout_applies_to_delivered_messages() {
+    for (before, after, ends_at) in [
+        (Some(100), Some(500), Some(500)),
+        (Some(500), Some(100), Some(100)),
+        (None, Some(100), Some(100)),
+        (Some(100), None, None),
+    ] {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        rig.declare("anna", queue("q"));
+        set_policy(&mut rig, "consumer-timeout", before);
+        rig.publish("anna", numbered("q", 1));
+        rig.attach("anna", consuming(1, "q"));
+        rig.run();
+        pass_ms(&mut rig, 50);
+        set_policy(&mut rig, "consumer-timeout", after);
+        let ended_at = (100..1000).step_by(50).find(|_| {
+            pass_ms(&mut rig, 50);
+            rig.counts("q") == (1, 0)
+        });
+        assert_eq!(ended_at, ends_at);
+    }
+}
+
+#[test]
+fn a_quorum_queue_expires_only_after_its_last_delivery_has_ended() {
+    for disconnects in [false, true] {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        let mut def = quorum_queue("q");
+        def.options.expires_ms = Some(100);
+        rig.declare("anna", def);
+        rig.publish("anna", numbered("q", 2));
+        rig.attach("anna", prefetching(1, "q", 1));
+        rig.run();
+        let got = rig.got("anna");
+        rig.detach("anna", 1);
+        rig.run();
+        pass_ms(&mut rig, 500);
+        pass_ms(&mut rig, 90);
+        if disconnects {
+            rig.close("anna");
+        } else {
+            rig.settle("anna", Outcome::Accept, &got);
+        }
+        rig.run();
+        pass_ms(&mut rig, 99);
+        assert!(rig.find_status("q").is_some());
+        pass_ms(&mut rig, 1);
+        assert!(rig.find_status("q").is_none());
+    }
+}
