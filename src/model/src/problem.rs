@@ -19,6 +19,6 @@ pub enum ClientProblem {
     TooLarge,
     /// It is disconnected for packets above the limit.
     PacketTooLarge,
-    /// Its session has a subscription that its user may no longer have.
+    /// It has a suspended or refused subscription, for lack of permission.
     Suspended,
 }

@@ -175,6 +175,22 @@ def test_a_suspended_mqtt_subscription_resumes_with_its_permission(isthmus, user
     mqtt_as(isthmus, user).disconnect()
 
 
+@pytest.mark.parametrize("prefix", ["", "$share/g/"])
+def test_a_refused_mqtt_subscriber_is_reported_and_reconnects_with_its_permission(isthmus, user, prefix):
+    restrict(isthmus, user, read="^typo$")
+    with mqtt_as(isthmus, user) as client, Mqtt(isthmus.ports["mqtt"], user=user, password="secret") as other:
+        assert client.subscribe(prefix + user) == other.subscribe(prefix + user) == 0x87
+        other.unsubscribe(prefix + user)
+        eventually(lambda: f"Client {user} " in findings(isthmus, "subscription_suspended"))
+        restrict(isthmus, user, read="^another typo$")
+        assert client.receives_nothing(0.2)
+        restrict(isthmus, user)
+        assert client.read(DISCONNECT).body[0] == 0x98
+        assert other.ping()
+    with mqtt_as(isthmus, user) as client:
+        assert client.subscribe(prefix + user) == 1
+
+
 def test_a_suspended_mqtt_group_member_can_unsubscribe(isthmus, user):
     with mqtt_as(isthmus, user, lasts_s=60) as client:
         client.subscribe(f"$share/g/{user}")

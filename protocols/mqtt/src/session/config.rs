@@ -71,8 +71,9 @@ pub struct SessionConfig {
     pub replays: bool,
     /// Whether unreleased QoS 2 publishes are stored with a digest, which needs data format 6.
     pub stores_digests: bool,
-    /// Whether all MQTT 3 clients have the QoS 2 limit of bridges (`Behaviour::ClientDefaults`).
-    pub limits_qos2: bool,
+    /// `Behaviour::ClientDefaults`: all MQTT 3 clients have the QoS 2 limit of bridges, and a client
+    /// is disconnected once its refused subscription is allowed.
+    pub has_client_defaults: bool,
     /// Set if another server serves the clients: its address (Server Reference of 5.0), empty if it
     /// is not known. Clients are redirected there.
     pub elsewhere: Option<Arc<str>>,
@@ -97,8 +98,8 @@ pub struct OwnConfig {
     pub replays: bool,
     /// See [`SessionConfig::stores_digests`].
     pub stores_digests: bool,
-    /// See [`SessionConfig::limits_qos2`].
-    pub limits_qos2: bool,
+    /// See [`SessionConfig::has_client_defaults`].
+    pub has_client_defaults: bool,
 }
 
 impl OwnConfig {
@@ -112,7 +113,7 @@ impl OwnConfig {
             name_secret,
             replays,
             stores_digests,
-            limits_qos2,
+            has_client_defaults,
             ..
         } = *config;
         OwnConfig {
@@ -123,7 +124,7 @@ impl OwnConfig {
             name_secret,
             replays,
             stores_digests,
-            limits_qos2,
+            has_client_defaults,
         }
     }
 }
@@ -162,7 +163,7 @@ impl SessionConfig {
             name_secret: 0,
             replays: true,
             stores_digests: true,
-            limits_qos2: true,
+            has_client_defaults: true,
             elsewhere: None,
             encodings: Encodings(&[]),
         }

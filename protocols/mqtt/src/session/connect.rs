@@ -577,9 +577,13 @@ impl MqttSession {
             | Phase::Authenticating { deadline, .. }
             | Phase::Entering { deadline, .. }
             | Phase::Opening { deadline, .. } => deadline,
-            Phase::Running => {
-                self.peer.idle.deadline().min(self.window_stalls_at()).min(self.retries_at())
-            }
+            Phase::Running => self
+                .peer
+                .idle
+                .deadline()
+                .min(self.window_stalls_at())
+                .min(self.retries_at())
+                .min(self.checks_refused_at()),
             Phase::Closed(_) => Time::NEVER,
         }
     }
@@ -595,6 +599,9 @@ impl MqttSession {
         }
         if self.now >= self.retries_at() {
             self.retry_suspended();
+        }
+        if self.now >= self.checks_refused_at() {
+            self.check_refused();
         }
         if self.now < self.next_timeout() {
             return;

@@ -6,6 +6,7 @@
 //! | [`login`], [`authenticate`], [`client_id`] | who the client is |
 //! | [`resume`], [`notes`] | restoring a session when its client comes back |
 //! | [`suspended`] | stored subscriptions that have lost their permission |
+//! | [`refused`] | new subscriptions that were refused |
 //! | [`import`] | sessions from another broker |
 //! | [`incoming`], [`in_use`] | messages that clients publish |
 //! | [`subscribe`], [`lanes`], [`shared`] | subscriptions, and the queues behind them |
@@ -44,6 +45,7 @@ mod neighbours;
 mod notes;
 mod outgoing;
 mod packet_ids;
+mod refused;
 mod replay_delivery;
 mod replays;
 mod resume;
@@ -104,8 +106,8 @@ pub struct MqttSession {
     has_begun: bool,
     /// See [`SessionConfig::replays`].
     has_replays: bool,
-    /// See [`SessionConfig::limits_qos2`].
-    limits_qos2: bool,
+    /// See [`SessionConfig::has_client_defaults`].
+    has_client_defaults: bool,
     incoming: Incoming,
     subscriptions: Subscriptions,
     /// Until the session is restored completely.
@@ -144,7 +146,7 @@ impl MqttSession {
             pendings: Pendings::default(),
             has_begun: false,
             has_replays: own.replays,
-            limits_qos2: own.limits_qos2,
+            has_client_defaults: own.has_client_defaults,
             incoming: Incoming::new(own.stores_digests),
             subscriptions: Subscriptions::default(),
             resuming: None,
@@ -357,7 +359,8 @@ impl Session for MqttSession {
             self.commands = VecDeque::new();
         }
         self.subscriptions.release_memory();
-        self.resuming.take_if(|it| it.asked.is_empty() && it.suspended.is_empty());
+        self.resuming
+            .take_if(|it| it.asked.is_empty() && it.suspended.is_empty() && it.refused.is_empty());
     }
 
     fn login_target(&self) -> Option<LoginTarget> {

@@ -33,7 +33,7 @@ pub(super) fn is_replay_consumer(consumer: ConsumerId) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Source {
     start: Start,
-    stream: Arc<str>,
+    pub(super) stream: Arc<str>,
     /// The first three levels of the filter, as a routing key.
     pub(super) key: Box<str>,
     /// The further levels, if there are any.

@@ -15,6 +15,7 @@ use super::MqttSession;
 use super::connect::Phase;
 use super::lanes::Lane;
 use super::notes::{self, Options, StoredNote};
+use super::refused::Refused;
 use super::subscribe::is_without_system;
 use super::suspended::Suspended;
 use crate::ReasonCode;
@@ -34,6 +35,8 @@ pub(super) enum Resuming {
     Replay(ConsumerId),
     /// The binding of a suspended subscription.
     Retry(Box<str>),
+    /// The permission for a refused subscription.
+    Check(Box<str>),
 }
 
 /// The parts of a session that are not restored yet.
@@ -42,6 +45,7 @@ pub(super) struct Unrestored {
     /// What was asked for, by the tokens of the commands.
     pub(super) asked: BTreeMap<Token, Resuming>,
     pub(super) suspended: Suspended,
+    pub(super) refused: Refused,
 }
 
 impl MqttSession {
@@ -178,6 +182,10 @@ impl MqttSession {
             self.retry_done(filter, result);
             return true;
         }
+        if let Resuming::Check(filter) = &what {
+            self.check_done(filter, result);
+            return true;
+        }
         if let (Resuming::Replay(consumer), Ok(Reply::Number(_))) = (&what, result)
             && let Some(attach) = self.attach_replay(*consumer)
         {
@@ -189,7 +197,7 @@ impl MqttSession {
             Resuming::Group(text) => {
                 Filter::parse(text).is_ok_and(|f| is_without_system(f.filter, error))
             }
-            Resuming::Lane | Resuming::Replay(_) | Resuming::Retry(_) => false,
+            Resuming::Lane | Resuming::Replay(_) | Resuming::Retry(_) | Resuming::Check(_) => false,
         };
         match (&what, error) {
             _ if is_system => {}

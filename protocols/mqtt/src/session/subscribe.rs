@@ -179,6 +179,7 @@ impl MqttSession {
         let request = self.request(true, packet.packet_id);
         let mut grants = Grants::default();
         for (index, subscription) in packet.subscriptions.iter().enumerate() {
+            self.forget_refused(subscription.filter);
             let reason = match self.check_subscription(&subscription) {
                 Ok(filter) if self.is_replay(filter.filter) => {
                     // A stored offset cannot say which messages the client has had exactly once.
@@ -380,6 +381,7 @@ impl MqttSession {
         let request = self.request(false, packet.packet_id);
         let mut noted = Vec::new();
         for (index, filter) in packet.filters.iter().enumerate() {
+            self.forget_refused(filter);
             let was_suspended = self.take_suspended(filter).is_some();
             let left = self.subscriptions.shared.leave(filter);
             let group = Filter::parse(filter).ok().filter(|parsed| parsed.group.is_some());
@@ -479,7 +481,17 @@ impl MqttSession {
                 self.step_done(request, index, step);
                 None
             }
-            Err(error) => self.step_failed(step, &error),
+            Err(error) => {
+                let filter = self.filter_of(&step);
+                let reason = self.step_failed(step, &error);
+                if let Some(filter) = filter
+                    && !self.subscriptions.has(&filter)
+                    && self.suspended(&filter).is_none()
+                {
+                    self.remember_refused(filter, &error);
+                }
+                reason
+            }
         };
         if let Some(answered) = self.subscriptions.answer_of(request) {
             if let Some(reason) = failed
@@ -493,6 +505,17 @@ impl MqttSession {
         }
         self.answer_if_done(request);
         Ok(())
+    }
+
+    /// The filter that a step subscribes to.
+    fn filter_of(&self, step: &Step) -> Option<Box<str>> {
+        match step {
+            Step::Bind { filter, .. } | Step::Join { filter } => Some(filter.clone()),
+            Step::FindStream { consumer, .. } | Step::Replay { consumer, .. } => {
+                self.subscriptions.replays.get(*consumer).map(|replay| Box::from(&*replay.filter))
+            }
+            _ => None,
+        }
     }
 
     fn step_done(&mut self, request: u64, index: usize, step: Step) {

@@ -19,7 +19,7 @@ use crate::codec::topic::Filter;
 use crate::convert::topic::swapped_text;
 
 /// Authentication backends announce no changes. Each refusal also renews the finding.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Suspended {

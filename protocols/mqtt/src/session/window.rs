@@ -68,7 +68,7 @@ impl MqttSession {
 
     /// Not every bridge announces itself.
     pub(super) fn has_qos2_limit(&self) -> bool {
-        self.version() != Version::V5 && (self.limits_qos2 || self.peer.is_bridge)
+        self.version() != Version::V5 && (self.has_client_defaults || self.peer.is_bridge)
     }
 
     fn is_at_qos2_limit(&self) -> bool {

@@ -38,6 +38,7 @@ impl TopicSubscriber for MqttSession {
 
     fn permissions_changed(&mut self) {
         self.retry_suspended();
+        self.check_refused();
     }
 
     fn check_failed(&mut self, error: &CommandError) {

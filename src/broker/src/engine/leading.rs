@@ -481,7 +481,7 @@ fn log_culprit(culprit: &isthmus_core::Culprit) {
         Problem::Forbidden => "publish dropped: the user has no permission for the topic",
         Problem::TooLarge => "publish dropped: the payload exceeds mqtt.payload_bytes_max",
         Problem::PacketTooLarge => "client disconnected: a packet exceeds mqtt.packet_bytes_max",
-        Problem::Suspended => "subscription suspended: the user has lost its permission",
+        Problem::Suspended => "subscription suspended or refused: the user had no permission",
     };
     let isthmus_core::ClientName { vhost, user, client } = &culprit.name;
     let (subject, count) = (&*culprit.subject, culprit.count);

@@ -59,7 +59,7 @@ pub(super) const ROW: Protocol = Protocol {
                     name_secret: client.name_secret,
                     replays: client.stream_names,
                     stores_digests: client.format >= FORMAT_6,
-                    limits_qos2: client.has_client_defaults,
+                    has_client_defaults: client.has_client_defaults,
                 };
                 Box::new(
                     MqttSession::sharing(Arc::clone(&shared), own, now)

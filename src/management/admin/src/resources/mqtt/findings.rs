@@ -144,12 +144,13 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
         ),
         ClientProblem::Suspended => (
             Kind::SubscriptionSuspended,
-            "has lost the permission for a subscription",
+            "has a suspended or refused subscription",
             format!(
-                "The client is not told, and receives nothing from it. The latest filter: {latest}"
+                "It receives nothing from it, for lack of permission. The latest filter: {latest}"
             ),
-            "Grant the permission, and the subscription resumes. If the change was intended, make \
-             the client unsubscribe, or delete its session.",
+            "Grant the permission. If the client still receives nothing, close its connection so \
+             that it subscribes again. If the restriction is intended, remove the subscription \
+             from the client, or delete its session.",
         ),
         ClientProblem::Forbidden => (
             Kind::PublishesDropped,
