@@ -256,6 +256,20 @@ def test_a_client_need_not_hear_itself(port, name):
         assert one.receives_nothing(0.1)
 
 
+def test_an_old_will_does_not_overwrite_the_status_of_a_client_with_a_new_id(own_isthmus):
+    def device(topic, payload):
+        return Mqtt(own_isthmus.ports["mqtt"], will=(topic, payload, True))
+
+    with device("status", b"offline at 1"), device("status2", b"away"):
+        own_isthmus.restart()
+    with Mqtt(own_isthmus.ports["mqtt"]) as watcher:
+        watcher.subscribe("#")
+        with device("status", b"offline at 2") as back:
+            back.publish("status", b"online", retain=True)
+            assert [watcher.receive().payload for _ in range(3)] == [b"offline at 1", b"online", b"away"]
+            assert watcher.receives_nothing()
+
+
 def test_a_delayed_will_waits_for_its_client(port, name):
     delay = properties(PacketTypes.WILLMESSAGE, WillDelayInterval=2)
     will = {"topic": name, "payload": b"gone", "qos": 1, "properties": delay}

@@ -12,12 +12,15 @@ use isthmus_model::{
     SessionId, Will,
 };
 
-use super::{ClientManager, ClientSessions, OpenClient, will_key};
+use super::{ClientManager, ClientSessions, OpenClient, WillKey, will_key};
 use crate::clients::{Client, ClientChange, ClientKey, Notes, Presence};
 use crate::dispatcher::sessions::Sessions;
 
 /// Sessions that expire in one turn at the most: a million may end at once.
 const EXPIRED_MAX: usize = 1000;
+
+/// With more waiting wills, a topic is shared by a fleet, whose members keep their time to return.
+const WILLS_OF_TOPIC_MAX: usize = 8;
 
 /// What a client asks for when its persistent session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,6 +212,28 @@ impl ClientManager<'_> {
         }
     }
 
+    /// Ends the waiting clean sessions that a client with this will may have had under other IDs.
+    /// An identical will is dropped. Others for its topic may be another client's, so they are
+    /// published, but now: later they would overwrite this client's status.
+    fn end_earlier_sessions(&mut self, will: WillKey) {
+        let by_will = &self.clients.by_will;
+        if let Some(earlier) = by_will.get(&will).and_then(|same| same.first().cloned()) {
+            return self.end_client(&earlier, false);
+        }
+        let (vhost, user, topic, _) = will;
+        let first = (vhost, user, topic, Vec::new());
+        let of_topic = by_will
+            .range(first.clone()..)
+            .take_while(|(it, _)| it.0 == first.0 && it.1 == first.1 && it.2 == first.2);
+        let earlier = of_topic.flat_map(|(_, keys)| keys).take(WILLS_OF_TOPIC_MAX + 1);
+        let earlier = Vec::from_iter(earlier.cloned());
+        if earlier.len() <= WILLS_OF_TOPIC_MAX {
+            for key in &earlier {
+                self.end_client(key, true);
+            }
+        }
+    }
+
     /// Resumes or begins the persistent session of a client, which no other connection has open.
     pub(crate) fn begin_client(
         &mut self,
@@ -220,10 +245,8 @@ impl ClientManager<'_> {
         let before = self.clients.persistent.get(&key).cloned();
         if let Some(will) =
             open.will.as_ref().filter(|_| before.is_none() && !self.clients.by_will.is_empty())
-            && let Some(same) = self.clients.by_will.get(&will_key(&key, &user, will))
-            && let Some(earlier) = same.first().cloned()
         {
-            self.end_client(&earlier, false);
+            self.end_earlier_sessions(will_key(&key, &user, will));
         }
         let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
             Some(client) => {
