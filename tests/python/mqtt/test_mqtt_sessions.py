@@ -228,6 +228,23 @@ def test_a_delivery_that_was_begun_is_sent_again_after_its_time(port, name):
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("version", [4, 5])
+def test_an_expired_qos_1_message_is_not_sent_again(isthmus, port, name, version):
+    with Mqtt(port, version, name, lasts_s=60) as device, Client(port) as publisher:
+        device.subscribe(name)
+        publisher.publish(name, b"expires", 1, MessageExpiryInterval=2)
+        with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", isthmus.ports["amqp"])) as amqp:
+            told = pika.BasicProperties(expiration="2000", delivery_mode=2)
+            amqp.channel().basic_publish("amq.topic", name.replace(".", "/"), b"expires", told)
+        assert [device.receive().payload for _ in range(2)] == [b"expires"] * 2
+        publisher.publish(name, b"lasts", 1, MessageExpiryInterval=60)
+        assert device.receive().payload == b"lasts"
+    time.sleep(2.1)
+    with Mqtt(port, version, name, lasts_s=60) as device:
+        again = device.receive()
+        assert (again.payload, again.dup) == (b"lasts", True)
+
+
 def test_members_of_a_group_share_its_messages(port, name):
     with Client(port) as one, Client(port) as other, Client(port) as publisher:
         for member in (one, other):

@@ -166,10 +166,16 @@ impl MqttSession {
         }
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
-        let left_ms = left_ms(record, properties, delivery.waited_ms + here_ms)
-            .filter(|_| annotations.is_none_or(|a| !a.expiry_spent()));
-        // It has expired while it waited here [MQTT-3.3.2-5], unless its delivery was begun before.
-        if here_ms > 0 && left_ms == Some(0) && !delivery.redelivered {
+        let waited_ms = delivery.waited_ms + here_ms;
+        let may_expire = annotations.is_none_or(|a| !a.expiry_spent());
+        let left_ms = left_ms(record, properties, waited_ms).filter(|_| may_expire);
+        // Before 5.0, only the record has the TTL of another protocol's message.
+        let has_expired = left_ms == Some(0)
+            || may_expire && record.ttl_ms.get().is_some_and(|ttl_ms| ttl_ms <= waited_ms);
+        // The queue expires neither what waits here [MQTT-3.3.2-5] nor redeliveries, because one of
+        // QoS 2 must be completed [MQTT-4.3.3-7].
+        let is_checked = if delivery.redelivered { qos != Qos::ExactlyOnce } else { here_ms > 0 };
+        if has_expired && is_checked {
             self.report_discard(DiscardReason::Expired);
             if is_held {
                 self.settle(held, 1, Outcome::Accept);
@@ -186,7 +192,7 @@ impl MqttSession {
             retain: is_recalled || is_retained,
             topic,
             packet_id,
-            // A delivery that was begun is completed even if the message expires meanwhile.
+            // A QoS 2 delivery that was begun is completed even if the message expires meanwhile.
             expiry_left_s: left_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX)),
             subscription_ids: &granted.ids,
             properties,
