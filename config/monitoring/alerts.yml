@@ -537,7 +537,7 @@ groups:
         for: 10m
         labels: *by_severity
         annotations:
-          summary: "Certificates of connected clients have expired or expire soon"
+          summary: "Client certificates have expired or expire soon"
           description: *details
       - alert: IsthmusReloadFailed
         expr: isthmus_findings{kind="reload_failed", severity!="note"} > 0

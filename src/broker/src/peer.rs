@@ -116,6 +116,8 @@ pub struct CertificateIdentity {
     pub pin: Option<[u8; 32]>,
     /// Its validity period in seconds since 1970; `None` behind a TLS proxy or an older standby.
     pub validity: Option<(i64, i64)>,
+    /// The subject of a CA that the client has sent, if it expires first. `validity` is then its.
+    pub expiring_ca: Option<Box<str>>,
     /// The CA certificates that its verification may have used.
     pub chain: Arc<[ChainLink]>,
     /// A digest of the revocation lists and pins that it was verified with.

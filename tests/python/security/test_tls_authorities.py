@@ -172,6 +172,27 @@ def test_expiring_client_certificates_are_reported(pki: Factories) -> None:
             assert device.ping()
 
 
+def test_expiring_cas_that_clients_send_and_lockouts_are_reported(pki: Factories) -> None:
+    with Broker(pki.directory / "data", pki.settings()) as broker:
+        add_users(broker, "device")
+        soon = pki.factory("soon", valid_s=(-300 * DAY_S, 3.5 * DAY_S))
+        expired = pki.factory("expired", valid_s=EXPIRED)
+        lasting = (-300 * DAY_S, 300 * DAY_S)
+        assert not admits(broker, pki.device(pki.factory("foreign", is_self_signed=True), valid_s=EXPIRED))
+        unrelated = pki.device(pki.ca, soon, expired, valid_s=lasting)
+        with connect(broker, unrelated), connect(broker, pki.device(soon, soon, valid_s=lasting)):
+            eventually(lambda: findings(broker, "client_certificates"))
+            found = findings(broker, "client_certificates")
+            assert found.startswith("1 client certificate will expire soon.")
+            assert "CN=device with its CA CN=soon (in 3 days)" in found
+            assert "refused" not in found
+        assert not admits(broker, pki.device(expired, expired, valid_s=lasting))
+        assert refusal(broker, "issued under an expired CA")
+        assert not admits(broker, pki.device(pki.ca, valid_s=EXPIRED))
+        named = "are refused. The latest expired certificates: CN=device; CN=expired."
+        eventually(lambda: named in findings(broker, "client_certificates"))
+
+
 @pytest.mark.heavy
 def test_trust_is_withdrawn_through_standbys(pki: Factories) -> None:
     factory, expired = pki.factory(), pki.factory("expired", valid_s=EXPIRED)
@@ -193,5 +214,7 @@ def test_trust_is_withdrawn_through_standbys(pki: Factories) -> None:
             assert lost.read() is None
             assert kept.ping()
         assert not admits(standby, pki.device(factory))
+        assert not admits(standby, pki.device(pki.ca, valid_s=EXPIRED))
+        eventually(lambda: "are refused on node" in findings(leader, "client_certificates"), 60)
         assert refusal(leader, "revoked or not pinned on the leader")
         assert admits(standby, pki.device(pki.ca))

@@ -12,6 +12,8 @@ pub struct NodeReport {
     pub version: String,
     /// The certificates and revocation lists in use.
     pub expiries: Vec<Expiry>,
+    /// The subjects of the latest expired certificates that it has refused clients for.
+    pub expired_clients: Vec<String>,
     /// Why changed certificate files could not be loaded.
     pub reload_errors: Vec<String>,
     /// Open client connections, and their limit.

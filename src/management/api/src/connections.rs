@@ -45,7 +45,8 @@ pub struct Connection {
     pub ssl_cipher: Option<String>,
     pub peer_cert_subject: Option<String>,
     pub peer_cert_issuer: Option<String>,
-    /// In milliseconds since 1970. Absent without a client certificate, and behind a TLS proxy.
+    /// When the certificate, or a CA that the client sends with it, expires, in milliseconds since
+    /// 1970. Absent without a client certificate, and behind a TLS proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_cert_expires_at: Option<u64>,
     #[serde(default)]

@@ -47,6 +47,8 @@ struct Certificate {
     #[serde(default)]
     validity: Option<(i64, i64)>,
     #[serde(default)]
+    expiring_ca: Option<Box<str>>,
+    #[serde(default)]
     chain: Vec<Link>,
     #[serde(default)]
     verified_with: Option<u64>,
@@ -70,6 +72,7 @@ impl From<CertificateIdentity> for Certificate {
             serial: identity.serial,
             pin: identity.pin,
             validity: identity.validity,
+            expiring_ca: identity.expiring_ca,
             chain: Vec::from_iter(
                 identity
                     .chain
@@ -109,6 +112,7 @@ impl From<Certificate> for CertificateIdentity {
             serial: sent.serial,
             pin: sent.pin,
             validity: sent.validity,
+            expiring_ca: sent.expiring_ca,
             chain: sent.chain.into_iter().map(link).collect(),
             verified_with: sent.verified_with,
             template: match sent.template.as_deref() {

@@ -209,6 +209,7 @@ impl Metrics for Stats {
         settings.insert("tls.pinned_client_certificates".to_owned(), pins);
         NodeReport {
             expiries: self.expiries(),
+            expired_clients: self.tls.iter().flat_map(Tls::expired_clients).collect(),
             reload_errors: self.tls.iter().filter_map(Tls::reload_error).chain(of_peers).collect(),
             connections: (self.connections.open() as u64, self.connections_max),
             free_bytes: self.alarms.stats().disk_free_bytes,

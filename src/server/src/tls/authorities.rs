@@ -19,6 +19,9 @@ use super::{identity, name};
 /// See [`ChainLink::ca`].
 type CaId = [u8; 32];
 
+/// The CA certificates of a client that are searched for its path.
+const SENT_MAX: usize = 16;
+
 /// The configured CA certificates.
 #[derive(Debug, Default)]
 pub(super) struct Authorities {
@@ -212,6 +215,33 @@ impl Authorities {
             }
         }
         links.into()
+    }
+
+    /// The CA among `sent` that `leaf` depends on and that expires first, if that is before the leaf.
+    /// Configured CAs are left out: [`Authorities::dates`] has them.
+    pub(super) fn expiring_sent<'c>(
+        &self,
+        leaf: &CertificateDer<'_>,
+        sent: &'c [CertificateDer<'_>],
+    ) -> Option<X509Certificate<'c>> {
+        let until = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
+        let mut left = Vec::from_iter(sent.iter().take(SENT_MAX).filter_map(|der| parse(der)));
+        if left.is_empty() {
+            return None;
+        }
+        let leaf = parse(leaf)?;
+        let (mut issuer, mut path) = (leaf.issuer().as_raw().to_vec(), Vec::new());
+        loop {
+            let named = Vec::from_iter(left.extract_if(.., |ca| *ca.subject().as_raw() == *issuer));
+            if named.iter().any(|ca| self.unrevoked.contains(&ca_id(ca))) {
+                break;
+            }
+            // A client may send a CA's old and renewed certificates.
+            let Some(ca) = named.into_iter().max_by_key(until) else { break };
+            issuer = ca.issuer().as_raw().to_vec();
+            path.push(ca);
+        }
+        path.into_iter().min_by_key(until).filter(|ca| until(ca) < until(&leaf))
     }
 
     /// One entry for each configured CA that may have issued `certificate`. Signatures are verified

@@ -7,6 +7,7 @@ use std::io;
 use rustls::CipherSuite;
 
 use super::failure::{self, Failure};
+use super::lockouts::Lockouts;
 
 tokio::task_local! {
     static CURRENT: RefCell<Handshake>;
@@ -20,6 +21,8 @@ pub(super) struct Handshake {
     pub(super) failure: Option<Failure>,
     /// When the client's certificate must be verified again, in seconds since 1970.
     pub(super) verified_until: Option<i64>,
+    /// The subject of the certificate in the client's chain whose expiry has caused the failure.
+    pub(super) expired: Option<String>,
     /// Whether `Behaviour::FleetProtection` is enabled.
     pub(super) refuses_expired_cas: bool,
 }
@@ -39,11 +42,15 @@ impl Handshake {
 
 /// Runs a handshake, and explains its failure.
 pub(super) fn run<T>(
+    lockouts: &Lockouts,
     handshake: impl Future<Output = io::Result<T>>,
 ) -> impl Future<Output = Result<T, Failure>> {
-    CURRENT.scope(RefCell::default(), async {
+    CURRENT.scope(RefCell::default(), async move {
         handshake.await.map_err(|error| {
-            let Handshake { offered, failure, .. } = CURRENT.with(RefCell::take);
+            let Handshake { offered, failure, expired, .. } = CURRENT.with(RefCell::take);
+            if let Some(subject) = expired {
+                lockouts.add(subject);
+            }
             failure.unwrap_or_else(|| failure::explain(&error, &offered))
         })
     })

@@ -15,6 +15,7 @@ mod handshake;
 mod hello;
 mod identity;
 mod legacy;
+mod lockouts;
 mod name;
 mod reload;
 mod resolver;
@@ -54,6 +55,7 @@ use self::deadline::Deadline;
 use self::files::Loaded;
 use self::handshake::Handshake;
 use self::hello::Hello;
+use self::lockouts::Lockouts;
 use self::resolver::BySni;
 use self::sessions::SessionCache;
 use self::templates::Templates;
@@ -71,6 +73,7 @@ const CORES_PER_SIGNATURE: usize = 2;
 #[derive(Clone)]
 pub(crate) struct Tls {
     current: Arc<ArcSwap<Current>>,
+    lockouts: Arc<Lockouts>,
     /// Held while the server signs, and never while it waits for a client: slow clients would keep
     /// others out.
     signatures: Arc<LoginQueue>,
@@ -147,6 +150,12 @@ impl Current {
         };
         if certificate.pin.is_none() {
             certificate.chain = verifier.authorities.chain_of(leaf, verifier.usable(&unrevoked));
+            if let Some(ca) = verifier.authorities.expiring_sent(leaf, verifier.usable(&unrevoked))
+            {
+                let (from, until) = (ca.validity().not_before, ca.validity().not_after);
+                certificate.validity = Some((from.timestamp(), until.timestamp()));
+                certificate.expiring_ca = Some(name::text(ca.subject()).into());
+            }
         }
         if let Some(templates) = &self.templates {
             certificate.template = templates.of(&[vec![leaf.clone()], unrevoked].concat());
@@ -208,6 +217,7 @@ impl Tls {
         ));
         Ok(Self {
             current: Arc::new(ArcSwap::from_pointee(Current::load(config)?)),
+            lockouts: Arc::default(),
             signatures: Arc::new(LoginQueue::new((cores / CORES_PER_SIGNATURE).max(1))),
             deadline: Arc::new(Deadline::new(config)),
             files,
@@ -248,6 +258,11 @@ impl Tls {
     /// Identifies the set of pinned client certificates; 0 if it is empty.
     pub(crate) fn pins_digest(&self) -> u32 {
         pins_digest(&self.current.load().pins)
+    }
+
+    /// The subjects of the expired certificates that clients were refused for recently.
+    pub(crate) fn expired_clients(&self) -> Vec<String> {
+        self.lockouts.subjects()
     }
 
     /// When the files in use expire.
@@ -309,7 +324,7 @@ impl Tls {
             }
             Ok::<_, io::Error>((stream, current))
         });
-        let (stream, used) = handshake::run(exchange).await?;
+        let (stream, used) = handshake::run(&self.lockouts, exchange).await?;
         let connection = stream.get_ref().1;
         let server_name =
             connection.server_name().filter(|name| used.resolver.valid_for(name).is_some());

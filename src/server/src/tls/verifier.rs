@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_outbound::verify_tls12_signature_with_raw_key;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use super::authorities::Authorities;
 use super::failure::{self, Failure};
 use super::handshake::Handshake;
 use super::legacy::{self, Issuers};
+use super::name;
 use super::revocation::Revocations;
 
 /// The CAs at which a client's chain may end.
@@ -141,12 +143,30 @@ impl Verifier {
                 record(leaf, failure::of_revoked_ca);
                 return Err(CertificateError::Revoked.into());
             }
-            return Err(refuse(error));
+            let error = refuse(error);
+            self.record_expiry(leaf, chain, time);
+            return Err(error);
         }
         let expiry = |der: &[u8]| parse(der).map_or(time, |it| it.validity().not_after.timestamp());
         let expiries =
             chain.iter().map(|der| expiry(der)).chain(self.revocations.next_expiry(time));
         Ok(expiries.fold(expiry(leaf), i64::min))
+    }
+
+    /// Records a refused chain that was valid until it expired. Anybody could make other expired ones.
+    fn record_expiry(&self, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>], time: i64) {
+        let (ca, own) = (self.authorities.expiring_sent(leaf, chain), parse(leaf));
+        let first = ca.as_ref().map(|it| (it.validity().not_after, name::text(it.subject())));
+        let own = || own.map(|it| (it.validity().not_after, name::text(it.subject())));
+        let Some((until, subject)) = first.or_else(own) else { return };
+        let until = until.timestamp();
+        let then = UnixTime::since_unix_epoch(Duration::from_secs(until.unsigned_abs()));
+        if until < time && self.check_path(&self.unrevoked, leaf, chain, then).is_ok() {
+            if ca.is_some() {
+                record(leaf, failure::of_expired_ca);
+            }
+            Handshake::with(|handshake| handshake.expired = Some(subject));
+        }
     }
 
     /// Verifies the client of a resumed session again if a CA has expired.

@@ -13,6 +13,7 @@ use crate::api::findings::words::{bytes, counted, duration};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 use crate::process::ProcessUsage;
+use crate::resources::connections::certificate_findings;
 use crate::resources::users::backend_findings;
 
 const DAY_S: u64 = 24 * 3_600;
@@ -91,6 +92,7 @@ fn of_node(report: &NodeReport, refuses_cas: bool) -> Vec<Finding> {
     let now_s = now_ms() / 1000;
     let expiries = report.expiries.iter().filter_map(|one| expiry(one, now_s, refuses_cas));
     let mut found = Vec::from_iter(expiries);
+    found.extend(certificate_findings::lockouts(&report.expired_clients));
     found.extend(report.reload_errors.iter().map(|error| reload(error)));
     found.extend(connections(report.connections));
     found.extend(

@@ -1,5 +1,5 @@
-//! Connected clients whose certificates expire soon or have expired. Expiry closes no connection,
-//! so a failover would lock them all out at once.
+//! Clients whose certificates expire soon or have expired. Expiry closes no connection, so a
+//! failover would lock them all out at once.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -30,16 +30,36 @@ pub(crate) async fn check(api: &Api) -> Result<Option<Finding>, ApiError> {
     spawn_blocking(move || finding(&broker.connections_where(&is_due), now_s)).await
 }
 
+/// Reports the `subjects` of expired certificates that a node has refused clients for.
+pub(crate) fn lockouts(subjects: &[String]) -> Option<Finding> {
+    let named = Vec::from_iter(subjects.iter().map(|subject| shortened(subject))).join("; ");
+    (!subjects.is_empty()).then(|| {
+        Finding::new(
+            Kind::ClientCertificates,
+            About::Node(None),
+            "Clients with expired certificates are refused",
+            format!("The latest expired certificates: {named}."),
+            "Renew the certificates. `isthmus connections refused` lists the clients.",
+        )
+    })
+}
+
+fn shortened(subject: &str) -> String {
+    subject.chars().take(SUBJECT_CHARS_MAX).collect()
+}
+
 fn finding(connections: &[ConnectionStatus], now_s: i64) -> Option<Finding> {
     let mut seen = HashSet::new();
     let certificates = connections.iter().filter_map(|connection| connection.peer.certificate());
     let distinct = certificates.filter(|it| seen.insert((&it.issuer, &it.serial, &it.subject)));
-    let mut due = Vec::from_iter(distinct.filter_map(|it| Some((it.validity?.1, &it.subject))));
+    let mut due = Vec::from_iter(
+        distinct.filter_map(|it| Some((it.validity?.1, &it.subject, it.expiring_ca.as_deref()))),
+    );
     if due.is_empty() {
         return None;
     }
     due.sort_unstable();
-    let expired = due.partition_point(|(until, _)| *until < now_s);
+    let expired = due.partition_point(|(until, ..)| *until < now_s);
     let count = |count: usize| counted(count as u64, "client certificate");
     let title = match (expired, due.len() - expired) {
         (0, soon) => format!("{} will expire soon", count(soon)),
@@ -48,8 +68,11 @@ fn finding(connections: &[ConnectionStatus], now_s: i64) -> Option<Finding> {
             format!("{} expired while connected, and {soon} will expire soon", count(expired))
         }
     };
-    let named = due.iter().take(NAMED_MAX).map(|(until, subject)| {
-        let subject = String::from_iter(subject.chars().take(SUBJECT_CHARS_MAX));
+    let named = due.iter().take(NAMED_MAX).map(|(until, subject, ca)| {
+        let subject = match ca {
+            Some(ca) => format!("{} with its CA {}", shortened(subject), shortened(ca)),
+            None => shortened(subject),
+        };
         let time = duration(Duration::from_secs(until.abs_diff(now_s)));
         if *until < now_s {
             format!("{subject} ({time} ago)")
