@@ -191,6 +191,21 @@ def test_a_refused_mqtt_subscriber_is_reported_and_reconnects_with_its_permissio
         assert client.subscribe(prefix + user) == 1
 
 
+def test_the_backlog_of_a_forbidden_mqtt_subscription_stays_withheld_after_unsubscribing(isthmus, user):
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        assert [client.subscribe(f"{user}/{level}") for level in ("open", "secret")] == [1, 1]
+    restrict(isthmus, user, read="open$")
+    with Mqtt(isthmus.ports["mqtt"]) as publisher:
+        for level in "open", "secret", "open":
+            publisher.publish(f"{user}/{level}", level.encode())
+    with mqtt_as(isthmus, user, lasts_s=60, receive_maximum=1) as client:
+        assert client.receive().payload == b"open"
+        assert client.unsubscribe(f"{user}/secret") == 0
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        assert [client.receive().payload for _ in range(2)] == [b"open"] * 2
+    mqtt_as(isthmus, user).disconnect()
+
+
 def test_a_suspended_mqtt_group_member_can_unsubscribe(isthmus, user):
     with mqtt_as(isthmus, user, lasts_s=60) as client:
         client.subscribe(f"$share/g/{user}")

@@ -28,7 +28,7 @@ pub(super) struct Incoming {
     /// Publishes of this connection that are not answered to the end (section 4.9).
     pub(super) outstanding: u32,
     /// See [`super::SessionConfig::stores_digests`].
-    stores_digests: bool,
+    pub(super) stores_digests: bool,
     /// Once there is anything to know: most clients publish nothing, or with QoS 0.
     known: Option<Box<Known>>,
 }

@@ -8,6 +8,7 @@
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
+//! | `v` | | from format 6: a lane may hold messages of a forbidden subscription that has ended |
 //! | `u` | | the session is imported, and its client has not connected yet |
 //! | `import` | | the progress of that import, which only the importer reads |
 //! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |
@@ -28,6 +29,7 @@ const RECORDED: u8 = b'r';
 const CLAIMED: u8 = CLAIM_NOTE;
 const UNUSED: u8 = b'u';
 const QUEUED_QOS0: u8 = b'o';
+const REVOKED: u8 = b'v';
 
 const NO_LOCAL: u8 = 0x04;
 const RETAIN_AS_PUBLISHED: u8 = 0x08;
@@ -108,6 +110,7 @@ pub(super) enum StoredNote<'a> {
     Claimed(u16, &'a [u8]),
     Unused,
     QueuedQos0,
+    Revoked,
 }
 
 /// Reads `note`; `None` for one that a later version has written.
@@ -129,6 +132,7 @@ pub(super) fn read(note: &Note) -> Option<StoredNote<'_>> {
         }
         RECORDED => packet_id().map(StoredNote::Recorded),
         QUEUED_QOS0 => Some(StoredNote::QueuedQos0),
+        REVOKED => Some(StoredNote::Revoked),
         UNUSED => Some(StoredNote::Unused),
         CLAIMED => Some(StoredNote::Claimed(packet_id()?, note.value.as_deref()?)),
         _ => None,
@@ -188,6 +192,11 @@ pub(super) fn unused(is_there: bool) -> Note {
 /// Whether QoS 0 subscriptions may be bound to durable lanes.
 pub(super) fn queued_qos0(is_there: bool) -> Note {
     mark(QUEUED_QOS0, &[], is_there)
+}
+
+/// That a lane may hold messages of a forbidden subscription that has ended.
+pub(super) fn revoked() -> Note {
+    mark(REVOKED, &[], true)
 }
 
 #[cfg(test)]

@@ -74,6 +74,7 @@ impl MqttSession {
                     self.gathered.get_or_insert_default().notes.push(notes::unused(false));
                 }
                 Some(StoredNote::QueuedQos0) => had_queued_qos0 = true,
+                Some(StoredNote::Revoked) => self.subscriptions.filters.has_revoked = true,
                 None => {}
             }
         }

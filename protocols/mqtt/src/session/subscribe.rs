@@ -403,6 +403,7 @@ impl MqttSession {
                 let queue = self.lane_queue(before.lane());
                 let change = TopologyChange::Unbind(self.binding(filter, queue));
                 let step = Step::Unbind { filter: filter.into() };
+                noted.extend(self.revoked_note().filter(|_| was_suspended));
                 self.ask(request, index, step, |token| Command::Topology { token, change });
                 true
             } else {

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isthmus_contract::{Command, CommandError, Reply, Token, TopologyChange};
-use isthmus_model::{ClientProblem, Time};
+use isthmus_model::{ClientProblem, Note, Time};
 
 use super::MqttSession;
 use super::connect::Phase;
-use super::notes::Options;
+use super::notes::{self, Options};
 use super::resume::Resuming;
 use super::shared::queue_of;
 use crate::codec::topic::Filter;
@@ -123,7 +123,16 @@ impl MqttSession {
         }
         if self.subscriptions.filters.asked(filter).is_some() {
             self.suspend(filter, options);
+        } else if let Some(note) = self.revoked_note() {
+            self.gathered.get_or_insert_default().notes.push(note);
         }
+    }
+
+    /// Keeps later connections from delivering the backlog of a suspended subscription that ends.
+    pub(super) fn revoked_note(&self) -> Option<Note> {
+        let has_format_6 = self.incoming.stores_digests;
+        (self.subscriptions.filters.has_revoked && self.client.lasts && has_format_6)
+            .then(notes::revoked)
     }
 
     /// Stops receiving from a group. The session still holds its queue, which keeps its backlog.
