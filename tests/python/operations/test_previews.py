@@ -75,6 +75,48 @@ def test_a_preview_follows_dead_letters_and_counts_held_messages(isthmus, cli, n
         channel = connection.channel()
         assert all(channel.basic_get(name)[0] for _ in range(45))
         assert preview("") == (0, 0, 40)
+        cli(f"policies create {name}-dead ^{name}-dead$ max-length=15")
+        assert preview(f"{exchange} dead-letter-routing-key=dead") == (0, 0, 25)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "of_target", "target", "lost"),
+    [
+        ("-[ab]$", None, "dead-letter-exchange={}", 0),
+        ("-", None, "dead-letter-exchange={}", 70),
+        ("-[ab]$", "max-length=50", "dead-letter-exchange={}", 30),
+        ("-[ab]$", "max-length-bytes=200", "dead-letter-exchange={}", 30),
+        ("-[ab]$", "max-length=50", "dead-letter-queue={}-dead", 30),
+    ],
+)
+def test_a_preview_counts_dead_letters_without_room(
+    isthmus, cli, name, pattern, of_target, target, lost
+) -> None:
+    fill(isthmus, f"{name}-a", 50)
+    fill(isthmus, f"{name}-b", 50)
+    if "exchange" in target:
+        fill(isthmus, f"{name}-dead", 0)
+        cli(f"exchanges create {name} --type fanout")
+        cli(f"bindings create {name} {name}-dead any")
+    if of_target:
+        cli(f"policies create {name}-dead ^{name}-dead$ {of_target}")
+    create = f"policies create {name} ^{name}{pattern} max-length=10 {target.format(name)}"
+    effects = cli.json(f"{create} --dry-run")["effects"]
+    assert (effects["discarded"], effects["at_risk"]) == (0, lost)
+    cli(create)
+    left = [10, 10, 80 - lost]
+    eventually(lambda: [ready(cli, f"{name}-{end}") for end in ("a", "b", "dead")] == left)
+
+
+def test_a_redrive_to_a_deleted_queue_promises_nothing(isthmus, cli, name) -> None:
+    fill(isthmus, name, 6)
+    cli(f"policies create {name} ^{name}$ max-length=1 dead-letter-queue={name}-dead")
+    eventually(lambda: ready(cli, name) == 1)
+    redrive = f"queues redrive {name}-dead --dry-run"
+    cli(f"policies delete {name}")
+    eventually(lambda: cli.json(redrive)["messages"] == 5)
+    cli(f"queues delete {name}")
+    assert cli.json(redrive)["messages"] == 0 and "does not exist" in cli(redrive)
 
 
 def test_a_policy_that_would_delete_messages_is_not_restored(own_isthmus, tmp_path) -> None:

@@ -1,21 +1,29 @@
 //! What a change would do to a queue's messages, by the rules that would then apply.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{Overflow, QueueId, QueueOptions, Table};
+use isthmus_model::{Destination, Overflow, QueueId, QueueOptions, Table};
 
 use super::Dispatcher;
 use super::queues::Queue;
 use crate::Ledger;
-use crate::policy::Effective;
+use crate::policy::{Effective, durable_queue};
+
+/// Only a binding that matches every routing key matches this one.
+const UNBOUND_KEY: &str = "\0.\0.\0.\0.\0.\0.\0.\0";
 
 /// What other policies would do to the messages that are in a queue now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyImpact {
     /// Messages above its new length limits. For a limit in bytes, this assumes equal sizes.
     pub over_limit: u64,
-    /// Whether those go to a dead-letter target.
-    pub dead_letters: bool,
+    /// The queues to which those are dead-lettered, whatever their room; empty if they are deleted.
+    pub targets: Vec<Arc<str>>,
+    /// The most messages that follow them to `targets` once they are ready.
+    pub dead_lettered_later: u64,
+    /// The average size of a ready message's body.
+    pub message_bytes: u64,
     /// The most further messages that are lost: to a TTL, retention, a last-value key or the queue's
     /// expiry, to the length limits once they are ready, or as dead letters that match no binding.
     pub at_risk: u64,
@@ -32,7 +40,11 @@ pub struct Room {
 
 impl Queue {
     pub(crate) fn room(&self) -> Room {
-        let (options, waiting, held) = (self.options(), self.waiting(), self.held_dead_letters());
+        self.room_with(self.options())
+    }
+
+    fn room_with(&self, options: &QueueOptions) -> Room {
+        let (waiting, held) = (self.waiting(), self.held_dead_letters());
         let left = |max: Option<u64>, used| max.map_or(u64::MAX, |max| max.saturating_sub(used));
         let messages = left(options.length_max, waiting.0 + held.0);
         let bytes = left(options.bytes_max, waiting.1 + held.1);
@@ -58,6 +70,25 @@ impl Dispatcher {
         self.queues.get(id).map(Queue::room)
     }
 
+    /// The room that a queue would have with `policies`. It may be one that is created on demand.
+    pub fn room_under(&self, vhost: &str, name: &str, policies: &Effective) -> Room {
+        // Any message can replace another.
+        if policies.definition().is_some_and(|it| it.last_value_key.is_some()) {
+            return Room { messages: 0, bytes: 0 };
+        }
+        let entry = self.topology().queue(vhost, name).ok();
+        let Some(queue) = entry.and_then(|entry| self.queues.get(entry.id)) else {
+            let options = policies.options(&durable_queue(name));
+            let [messages, bytes] =
+                [options.length_max, options.bytes_max].map(|max| max.unwrap_or(u64::MAX));
+            return Room { messages, bytes };
+        };
+        if queue.stream().is_some() {
+            return queue.room();
+        }
+        queue.room_with(&policies.options_with(&queue.def, queue.attributes().map(|set| &**set)))
+    }
+
     /// What happens if the policies of a queue change from `old` to `new`.
     pub fn policy_impact(
         &self,
@@ -68,7 +99,7 @@ impl Dispatcher {
         let Some(queue) = self.queues.get(id).filter(|queue| queue.delays.is_none()) else {
             return PolicyImpact::default();
         };
-        let size @ (messages, _) = queue.size();
+        let size @ (messages, bytes) = queue.size();
         if queue.stream().is_some() {
             let [old, new] = [old, new].map(|it| it.stream_options(&queue.def, None));
             let at_risk = match is_lower(new.age_ms_max, old.age_ms_max) {
@@ -107,33 +138,52 @@ impl Dispatcher {
             Some(_) => hidden,
             None => excess((rest + hidden, 0), length_max, None),
         };
-        let route = match new.definition().is_some_and(|it| it.dead_letter_queue.is_some()) {
-            true => Some(true),
-            false => self.has_dead_letter_route(queue, &after),
-        };
-        let (over_limit, at_risk) = match route {
-            Some(true) => (over_limit, at_risk),
-            Some(false) => (over_limit, at_risk + later),
-            None => (0, at_risk + later + over_limit),
-        };
-        PolicyImpact { over_limit, dead_letters: route == Some(true), at_risk }
+        let named = new.definition().and_then(|it| it.dead_letter_queue.as_ref());
+        let (mut targets, is_certain) = self.dead_letter_route(queue, &after);
+        if targets.is_empty() || !is_certain {
+            targets.extend(named.map(|template| Arc::<str>::from(template.fill(&queue.def))));
+        }
+        if !is_certain && named.is_none() {
+            return PolicyImpact {
+                at_risk: at_risk + later + over_limit,
+                ..PolicyImpact::default()
+            };
+        }
+        if targets.is_empty() {
+            return PolicyImpact {
+                over_limit,
+                at_risk: at_risk + later,
+                ..PolicyImpact::default()
+            };
+        }
+        let message_bytes = bytes.div_ceil(messages.max(1));
+        PolicyImpact { over_limit, targets, dead_lettered_later: later, message_bytes, at_risk }
     }
 
-    /// Whether dead letters would reach another queue; `None` if that depends on each message.
-    fn has_dead_letter_route(&self, queue: &Queue, options: &QueueOptions) -> Option<bool> {
-        let Some(exchange) = &options.dead_letter_exchange else { return Some(false) };
-        let (topology, key) = (self.topology(), options.dead_letter_routing_key.as_deref());
-        let (keys, mut targets) = ([key.unwrap_or(&queue.def.name)], Vec::new());
-        let mut headers = Table::default;
-        if topology.route(&queue.vhost, exchange, &keys, &mut headers, &mut targets).is_err() {
-            return Some(false);
-        }
-        let is_bound = topology
-            .bindings_from(&queue.vhost, exchange)
-            .is_ok_and(|mut all| all.next().is_some());
-        match targets.iter().any(|target| *target != queue.id) {
-            false if is_bound => None,
-            is_routed => Some(is_routed),
-        }
+    /// The other queues that the dead-letter exchange routes to, and whether that holds for every
+    /// message.
+    fn dead_letter_route(&self, queue: &Queue, options: &QueueOptions) -> (Vec<Arc<str>>, bool) {
+        let Some(exchange) = &options.dead_letter_exchange else { return (Vec::new(), true) };
+        let (topology, vhost) = (self.topology(), &queue.vhost);
+        let route = |key: &str| -> Option<Vec<Arc<str>>> {
+            let (mut headers, mut ids) = (Table::default, Vec::new());
+            topology.route(vhost, exchange, &[key], &mut headers, &mut ids).ok()?;
+            let others = ids.into_iter().filter(|id| *id != queue.id);
+            Some(others.filter_map(|id| Some(Arc::clone(&self.queues.get(id)?.def.name))).collect())
+        };
+        let key = options.dead_letter_routing_key.as_deref();
+        let Some(targets) = route(key.unwrap_or(&queue.def.name)) else {
+            return (Vec::new(), true);
+        };
+        let is_certain = if targets.is_empty() {
+            !topology.bindings_from(vhost, exchange).is_ok_and(|mut all| all.next().is_some())
+        } else {
+            // Messages that came through a binding have routing keys other than the queue's name.
+            let own = Destination::Queue(Arc::clone(&queue.def.name));
+            key.is_some()
+                || topology.binding_count_to(vhost, &own).is_ok_and(|count| count == 0)
+                || route(UNBOUND_KEY).is_some_and(|others| !others.is_empty())
+        };
+        (targets, is_certain)
     }
 }

@@ -34,9 +34,9 @@ pub struct QueueEffect {
     pub skipped_because: Option<String>,
     /// Messages above a new length limit that are deleted at once. Estimated for a limit in bytes.
     pub discarded: u64,
-    /// The same, if the queue has a dead-letter target.
+    /// The same, if the queue has a dead-letter target with room for them.
     pub dead_lettered: u64,
-    /// The most further messages that can be lost, for example to a TTL or a last-value key.
+    /// The most further messages that can be lost, for example to a TTL or a full dead-letter queue.
     pub at_risk: u64,
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_api::previews::{PolicyEffects, QueueEffect, ValueChange};
-use isthmus_broker::{Effective, Policies, Policy, Settings, Topology};
+use isthmus_broker::{Effective, Policies, Policy, PolicyImpact, Room, Settings, Topology};
 use isthmus_model::{QueueDef, QueueId, SettingKey, SettingKind, Table, Value, json as convert};
 
 use crate::definitions::blocking;
@@ -84,10 +84,11 @@ fn why_skipped(key: &SettingKey, policy: &Policy, def: &QueueDef) -> String {
     }
 }
 
+/// Also returns the policies after the changes.
 fn concerned(
     (topology, settings, before): (&Topology, &Settings, &Policies),
     mut changes: BTreeMap<SettingKey, Option<Arc<Table>>>,
-) -> Result<Vec<Concerned>, Error> {
+) -> Result<(Vec<Concerned>, Policies), Error> {
     let deadline = Instant::now() + TIME_MAX;
     changes.retain(|key, table| settings.get(key) != table.as_ref());
     let (mut after, mut new) = (before.clone(), Vec::new());
@@ -136,7 +137,31 @@ fn concerned(
             all.push(Concerned { id: queue.id, policies, effect });
         }
     }
-    Ok(all)
+    Ok((all, after))
+}
+
+/// The room of dead-letter targets, by virtual host and name.
+type Rooms = BTreeMap<(String, Arc<str>), Room>;
+
+/// Counts what a queue loses. Its dead letters use up `rooms`, which other queues may share.
+fn with_impact(mut effect: QueueEffect, impact: &PolicyImpact, rooms: &mut Rooms) -> QueueEffect {
+    let over_limit = if effect.keys.is_empty() { 0 } else { impact.over_limit };
+    effect.at_risk = impact.at_risk;
+    if impact.targets.is_empty() {
+        return QueueEffect { discarded: over_limit, ..effect };
+    }
+    let arriving = over_limit + impact.dead_lettered_later;
+    let mut kept = arriving;
+    for name in &impact.targets {
+        let Some(room) = rooms.get_mut(&(effect.vhost.clone(), Arc::clone(name))) else { continue };
+        let fitting = arriving.min(room.messages).min(room.bytes / impact.message_bytes.max(1));
+        room.messages -= fitting;
+        room.bytes -= fitting * impact.message_bytes;
+        kept = kept.min(fitting);
+    }
+    // A full target refuses them or drops others, unless it dead-letters those in turn.
+    effect.at_risk += arriving - kept;
+    QueueEffect { dead_lettered: over_limit.min(kept), ..effect }
 }
 
 impl Definitions {
@@ -152,28 +177,65 @@ impl Definitions {
             let (topology, settings) = self.snapshot().await?;
             let policies = self.inspect(|leader| leader.dispatcher().policies().clone()).await?;
             let changes = changes.into_iter().collect();
-            let finding = move || concerned((&topology, &settings, &policies), changes);
-            let (mut rest, mut queues) = (blocking(finding).await??, Vec::new());
+            let shared = topology.clone();
+            let finding = move || concerned((&shared, &settings, &policies), changes);
+            let ((mut rest, after), mut impacts) = (blocking(finding).await??, Vec::new());
             while !rest.is_empty() {
                 let slice = rest.split_off(rest.len().saturating_sub(SLICE));
                 let measured = self.inspect(move |leader| {
-                    let measure = |Concerned { id, policies: [old, new], mut effect }| {
+                    let measure = |Concerned { id, policies: [old, new], effect }| {
                         let impact =
                             leader.dispatcher().policy_impact(leader.ledger(), id, (&old, &new));
-                        match impact.dead_letters {
-                            _ if effect.keys.is_empty() => {}
-                            true => effect.dead_lettered = impact.over_limit,
-                            false => effect.discarded = impact.over_limit,
-                        }
-                        QueueEffect { at_risk: impact.at_risk, ..effect }
+                        (effect, impact)
                     };
                     Vec::from_iter(slice.into_iter().map(measure))
                 });
-                queues.append(&mut measured.await?);
+                impacts.append(&mut measured.await?);
             }
-            blocking(move || summed(queues)).await
+            let matching = move || (targets(&impacts, &topology, &after), impacts);
+            let ((mut rest, impacts), mut rooms) = (blocking(matching).await?, Rooms::new());
+            while !rest.is_empty() {
+                let slice = rest.split_off(rest.len().saturating_sub(SLICE));
+                let measured = self.inspect(move |leader| {
+                    let measure = |(vhost, name, policies): Target| {
+                        let room = leader.dispatcher().room_under(&vhost, &name, &policies);
+                        ((vhost, name), room)
+                    };
+                    Vec::from_iter(slice.into_iter().map(measure))
+                });
+                rooms.extend(measured.await?);
+            }
+            blocking(move || {
+                let each = impacts.into_iter();
+                summed(each.map(|(one, impact)| with_impact(one, &impact, &mut rooms)).collect())
+            })
+            .await
         })
     }
+}
+
+/// A queue that gets dead letters: its virtual host, its name and its policies after the change.
+type Target = (String, Arc<str>, Effective);
+
+fn targets(
+    impacts: &[(QueueEffect, PolicyImpact)],
+    topology: &Topology,
+    after: &Policies,
+) -> Vec<Target> {
+    let mut names = BTreeSet::new();
+    for (effect, impact) in impacts {
+        if impact.over_limit + impact.dead_lettered_later > 0 {
+            names.extend(impact.targets.iter().map(|name| (&effect.vhost, name)));
+        }
+    }
+    let target = |(vhost, name): (&String, &Arc<str>)| {
+        let policies = match topology.queue(vhost, name) {
+            Ok(queue) => after.of_queue(vhost, &queue.def),
+            Err(_) => after.of_new_queue(vhost, name),
+        };
+        (vhost.clone(), Arc::clone(name), policies)
+    };
+    names.into_iter().map(target).collect()
 }
 
 fn summed(mut queues: Vec<QueueEffect>) -> PolicyEffects {
