@@ -1,6 +1,7 @@
 """Previews of policies, moves and imports agree with what then happens."""
 
 import json
+from copy import deepcopy
 from pathlib import Path
 
 import pika
@@ -71,6 +72,10 @@ def test_a_preview_follows_dead_letters_and_counts_held_messages(isthmus, cli, n
     cli(f"bindings create {name} {name}-dead dead")
     assert preview(exchange) == (0, 0, 40)
     assert preview(f"{exchange} dead-letter-routing-key=dead") == (0, 40, 0)
+    cli(f"bindings create {name} {name}-dead {name}")
+    assert preview(exchange) == (0, 40, 0)
+    cli(f"bindings create amq.direct {name} other")
+    assert preview(exchange) == (0, 0, 40)
     with connect(isthmus) as connection:
         channel = connection.channel()
         assert all(channel.basic_get(name)[0] for _ in range(45))
@@ -139,6 +144,68 @@ def test_a_rotated_password_is_a_difference(own_isthmus, tmp_path) -> None:
     cli("users update app --generate-password")
     cli(f"definitions diff {file}", code=1)
     assert "password_hash" in cli(f"definitions import {file} --dry-run")
+
+
+def test_a_preview_shows_every_omitted_field_that_an_import_resets(own_isthmus) -> None:
+    def export() -> dict:
+        return api(own_isthmus, "GET", "definitions")[1]
+
+    statement = {"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}
+    account = {"AWS": "arn:aws:iam::000000000000:user/app"}
+    iam = {"policies": {"p": {"Statement": [statement]}}, "tags": {"team": "blue"}}
+    trust = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": account}]}
+    role = {"trust_policy": trust, "user": "app", "max_session_duration": 7200}
+    app, patterns = {"vhost": "/", "user": "app"}, {"write": "^a$", "read": "^a$"}
+    filters = {"publish": ["a/#"], "subscribe": ["b/#"], "topic_exchange": "amq.fanout"}
+    policy = {"pattern": "a", "apply-to": "queues", "priority": 1, "definition": {"max-length": 1}}
+    own = {"vhost": "/", "name": "app"}
+    document = {
+        "vhosts": [{"name": "app", "description": "a", "tags": ["a"]}],
+        "users": [{"name": "app", "password": "typed password", "tags": ["management"],
+                   "loopback_only": True, "limits": {"max-connections": 1}}],
+        "permissions": [app | patterns | filters | {"configure": "^a$"}],
+        "topic_permissions": [app | patterns | {"exchange": "amq.topic"}],
+        "iam_users": [own | iam],
+        "iam_roles": [own | iam | role],
+        "policies": [own | policy],
+        "topics": [own | {"attributes": {"DisplayName": "a"}, "tags": {"team": "blue"}}],
+        "sms": [{"vhost": "/", "attributes": {"DefaultSMSType": "Transactional"}}],
+    }
+    status, report = api(own_isthmus, "POST", "definitions", document)
+    assert status == 204, str(report)
+    api(own_isthmus, "PUT", "queues/%2F/inbox", {"durable": True})
+    subscription = {"protocol": "sqs", "endpoint": "inbox", "attributes": {"RawMessageDelivery": "true"}}
+    api(own_isthmus, "POST", "topics/%2F/app/subscriptions", subscription)
+    original, wrong = export(), []
+    for section in [*document, "subscriptions"]:
+        (entry,) = [one for one in original[section] if "app" in one.values() or section == "sms"]
+        for field in entry:
+            omitted = {section: [deepcopy(entry)]}
+            del omitted[section][0][field]
+            preview = api(own_isthmus, "POST", "definitions-preview", omitted)[1]
+            kinds = {one["kind"] for one in preview["differences"]} - {"extra"}
+            api(own_isthmus, "POST", "definitions", omitted)
+            has_changed = export().get(section) != original[section]
+            if not preview["left_out"] and "missing" not in kinds and bool(kinds) != has_changed:
+                wrong.append((section, field, has_changed))
+            api(own_isthmus, "POST", "definitions", {section: [entry]})
+            original = export()
+    assert not wrong
+
+
+def test_an_import_asks_before_it_locks_users_out(own_isthmus, tmp_path) -> None:
+    def prompt(*users: dict) -> str:
+        file.write_text(json.dumps({"users": users}))
+        code, screen = cli.on_terminal(f"definitions import {file}", "n")
+        assert code == ("[y/N]" in screen)
+        return screen
+
+    cli, file = Cli(own_isthmus, tmp_path), tmp_path / "file.json"
+    cli("users create app")
+    guest = {"name": "guest", "password": "guest", "tags": ["adminstrator"]}
+    assert "and remove the password of 1 user" in prompt({"name": "app", "tags": []})
+    assert "and remove the last administrator" in prompt(guest)
+    assert "[y/N]" not in prompt(guest, {"name": "app", "password": "a", "tags": ["administrator"]})
 
 
 def test_skipped_queues_and_replaced_policies_are_named(isthmus, cli, name) -> None:

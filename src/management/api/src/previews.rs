@@ -101,6 +101,10 @@ pub struct ImportPreview {
     pub unknown_fields: Vec<LeftOut>,
     /// The enabled behaviour flags that it would disable.
     pub disabled_behaviours: Vec<String>,
+    /// The users whose password it would remove.
+    pub removed_passwords: Vec<String>,
+    /// Whether it would leave no local administrator with a password.
+    pub removes_last_administrator: bool,
     pub effects: PolicyEffects,
 }
 

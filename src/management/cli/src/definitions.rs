@@ -19,6 +19,10 @@ use super::previews::{Review, Summary};
 use super::table::{cell, printable};
 use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::Reply;
+use crate::confirm::counted;
+
+/// Users that a warning names.
+const NAMED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct DefinitionsArgs {
@@ -169,6 +173,22 @@ fn summarize(preview: &ImportPreview) -> Summary {
     let flags = disabling.iter().map(|text| format!("the import would {text}"));
     summary.details.splice(..0, imported.map(describe).chain(left_out).chain(flags));
     summary.harms.extend(disabling);
+    let removed = &preview.removed_passwords;
+    if !removed.is_empty() {
+        let users = counted(removed.len() as u64, "user");
+        let names = removed[..removed.len().min(NAMED_MAX)].join(", ");
+        let more = if removed.len() > NAMED_MAX { ", ..." } else { "" };
+        summary.lines.push(format!("warning: the file has no password for {users}: {names}{more}"));
+        summary.harms.push(format!("remove the password of {users}"));
+    }
+    if preview.removes_last_administrator {
+        summary.lines.push(
+            "warning: the import removes the last administrator, and recovery needs a restart of \
+             every node"
+                .to_owned(),
+        );
+        summary.harms.push("remove the last administrator".to_owned());
+    }
     summary
 }
 

@@ -10,6 +10,7 @@ use isthmus_auth::PasswordHash;
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
+use crate::lockouts::Lockouts;
 use crate::preview::accepted_policy;
 use crate::{Definitions, Document, Error, Plan, RESERVED_PREFIX, unsupported};
 
@@ -34,7 +35,14 @@ fn defaults(section: &str) -> Value {
         }
         "bindings" => json!({ "routing_key": "", "arguments": {} }),
         "policies" => json!({ "apply-to": "all", "priority": 0 }),
-        "permissions" => json!({ "publish": [], "subscribe": [] }),
+        "users" => json!({ "tags": [] }),
+        "permissions" => json!({ "publish": [], "subscribe": [], "topic_exchange": null }),
+        "iam_users" => json!({ "vhost": null, "policies": null, "tags": null }),
+        "iam_roles" => {
+            json!({ "user": null, "max_session_duration": null, "policies": null, "tags": null })
+        }
+        "topics" => json!({ "attributes": null, "tags": null }),
+        "subscriptions" | "platform_applications" | "sms" => json!({ "attributes": null }),
         _ => json!({}),
     }
 }
@@ -57,6 +65,11 @@ fn normalized(section: &str, entry: &Value, vhost: Option<&str>) -> Option<Objec
         if value.is_null() || *value == json!([]) {
             *value = default.clone();
         }
+    }
+    if section == "users" && text("password").is_empty() && entry["password_hash"].is_null() {
+        // An import removes the password.
+        object.insert("password_hash".to_owned(), "".into());
+        object.remove("hashing_algorithm");
     }
     if let Some(Value::Object(arguments)) = object.get_mut("arguments") {
         arguments.retain(|name, value| name != "x-queue-type" || value != "classic");
@@ -187,18 +200,22 @@ impl Definitions {
             let (differences, unknown_fields, document) = comparing.await?;
             let Plan { settings, mut left_out, disables, guard, .. } =
                 self.plan(document, vhost).await?;
+            let (_, stored) = self.snapshot().await?;
             drop(guard);
             let checking = blocking(move || {
+                let lockouts = Lockouts::of(&settings, &stored);
                 let jobs = settings.into_iter().flatten();
                 let policies = jobs.filter_map(|job| accepted_policy(job, &mut left_out)).collect();
-                (policies, left_out)
+                (policies, left_out, lockouts)
             });
-            let (policies, left_out) = checking.await?;
+            let (policies, left_out, lockouts) = checking.await?;
             Ok(ImportPreview {
                 differences,
                 left_out,
                 unknown_fields,
                 disabled_behaviours: disables.iter().map(|flag| flag.name().to_owned()).collect(),
+                removed_passwords: lockouts.removed_passwords,
+                removes_last_administrator: lockouts.removes_last_administrator,
                 effects: self.policy_effects(policies).await?,
             })
         })

@@ -46,6 +46,7 @@ mod export;
 mod import;
 mod left_out;
 mod links;
+mod lockouts;
 pub mod objects;
 mod ownership;
 mod plan;

@@ -115,7 +115,8 @@ async function confirm({ text, document }, name, target, show) {
     Array.isArray(entries) && entries.length > 0 ? [[labelOf(section), count(entries.length)]] : [])
   ask({
     title: `Import ${name}`, action: 'Import', done: '', isWide: true,
-    isDangerous: Boolean(lossOf(preview?.effects) || preview?.disabled_behaviours.length),
+    isDangerous: Boolean(lossOf(preview?.effects) || preview?.disabled_behaviours.length ||
+      preview?.removed_passwords.length || preview?.removes_last_administrator),
     content: [
       found.length > 0 ? properties(found, { isNarrow: true }).node
         : notice('warning', 'The file contains no definitions.'),
@@ -138,7 +139,8 @@ const group = (title, items, isOpen = true) => items.length > 0 && optional(`${t
     items.length > LISTED_MAX && el('li', { class: 'muted' }, `and ${count(items.length - LISTED_MAX)} more`)))
 
 /** @param {Api.ImportPreview} preview */
-function consequences({ effects, disabled_behaviours: flags, differences, left_out: leftOut, unknown_fields: unknown }) {
+function consequences({ effects, disabled_behaviours: flags, differences, left_out: leftOut, unknown_fields: unknown,
+  removed_passwords: lockedOut, removes_last_administrator: removesLast }) {
   /** @param {Api.Difference['kind']} wanted */
   const of = (wanted) => differences.filter(({ kind }) => kind === wanted)
     .map(({ section, object, values }) => item(section, object, values.map(describeChange).join('; ')))
@@ -147,6 +149,9 @@ function consequences({ effects, disabled_behaviours: flags, differences, left_o
   return [
     effectsNotice(effects),
     flags.length > 0 && notice('danger', `This disables behaviour flags: ${flags.join(', ')}.`),
+    removesLast && notice('danger', 'This removes the last administrator. Recovery needs a restart of every node.'),
+    lockedOut.length > 0 && notice('danger', `This removes the password of ${lockedOut.slice(0, LISTED_MAX).join(', ')}`,
+      lockedOut.length > LISTED_MAX ? ` and ${count(lockedOut.length - LISTED_MAX)} more.` : '.'),
     differences.length === 0 && notice('ok', 'The broker matches the file.'),
     group('Changed', of('changed')),
     group('Different, and cannot be changed', of('conflict')),
