@@ -18,6 +18,7 @@ use isthmus_api::previews::ValueChange;
 use isthmus_broker::redrive::{NoSource, Sources, manages_bridges};
 use isthmus_broker::{Broker, Client, Room, TrashItem};
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
+use isthmus_model::internal::BRIDGE_RETRY_PREFIX;
 use isthmus_model::{
     Annotations, Batch, Candidate, CommandError, Filter, Outcome, Record, Sequence, Settlement,
     SharedFilter, Value, attributes,
@@ -251,17 +252,27 @@ impl Operation {
         let look = Arc::new(self).count(client).await?;
         let mut counts = std::mem::take(&mut *lock(&look.counts));
         let names = Vec::from_iter(counts.goals.keys().cloned());
-        let rooms = api.inspect(move |leader| {
-            let dispatcher = leader.dispatcher();
-            let room = |name: Arc<str>| {
-                Some((
-                    dispatcher.room_of(dispatcher.topology().queue(&vhost, &name).ok()?.id)?,
-                    name,
-                ))
-            };
-            Vec::from_iter(names.into_iter().filter_map(room))
-        });
-        rooms.await?.into_iter().for_each(|(room, name)| counts.limit(name, room));
+        let rooms =
+            api.inspect(move |leader| {
+                let dispatcher = leader.dispatcher();
+                let room = |name: Arc<str>| {
+                    let queue = dispatcher.topology().queue(&vhost, &name).ok();
+                    (queue.and_then(|queue| dispatcher.room_of(queue.id)), name)
+                };
+                let rooms = names.into_iter().filter(|name| !name.is_empty()).map(room);
+                // A redrive creates a bridge's retry queue.
+                Vec::from_iter(rooms.filter(|(room, name)| {
+                    room.is_some() || !name.starts_with(BRIDGE_RETRY_PREFIX)
+                }))
+            });
+        for (room, name) in rooms.await? {
+            if let Some(room) = room {
+                counts.limit(name, room);
+            } else if let Some(count) = counts.goals.remove(&name) {
+                let why = format!("queue '{name}' does not exist");
+                counts.refused.insert(name, (count, why));
+            }
+        }
         Ok(JobPreview {
             messages: counts.goals.values().sum(),
             to: named(&counts.goals),
