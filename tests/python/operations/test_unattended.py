@@ -183,9 +183,13 @@ def test_queues_with_a_ttl_or_a_bridge_are_reported_after_a_restart(own_isthmus,
     arguments = {"x-message-ttl": 86_400_000, "x-dead-letter-exchange": "amq.fanout"}
     with connect(own_isthmus) as connection:
         channel = connection.channel()
-        for queue in "orders", "delay":
+        for queue in "orders", "delay", "polled", "restored", "redeclared":
             channel.queue_declare(queue, durable=True, arguments=arguments)
-        channel.basic_consume("orders", print)
+        for queue in "orders", "restored", "redeclared":
+            channel.basic_consume(queue, print)
+        channel.confirm_delivery()
+        channel.basic_publish("", "polled", b"order")
+        assert channel.basic_get("polled", auto_ack=True)[0]
         connection.sleep(3)
         kinds(own_isthmus)
     fill(own_isthmus, "bridged", 0)
@@ -194,10 +198,16 @@ def test_queues_with_a_ttl_or_a_bridge_are_reported_after_a_restart(own_isthmus,
     api(own_isthmus, "PUT", "parameters/shovel/%2F/bridge", {"value": ends})
     own_isthmus.stop()
     own_isthmus.start()
-    message = {"properties": {}, "payload": "order", "payload_encoding": "string"}
-    for queue in "delay", "orders", "bridged":
+    message = {"properties": {"delivery_mode": 2}, "payload": "order", "payload_encoding": "string"}
+    cli = Cli(own_isthmus, cli.home)
+    cli("queues delete redeclared")
+    api(own_isthmus, "PUT", "queues/%2F/redeclared", {"durable": True, "arguments": arguments})
+    work = {"orders", "polled", "restored", "redeclared"}
+    for queue in "delay", "bridged", *work:
         api(own_isthmus, "POST", "exchanges/%2F/amq.default/publish", message | {"routing_key": queue})
-    eventually(lambda: reported("no_consumer") == {"orders"}, 45)
+    cli("queues delete restored")
+    cli("trash restore restored")
+    eventually(lambda: reported("no_consumer") == work, 45)
     assert reported("queue_paused") == {"bridged"}
 
 

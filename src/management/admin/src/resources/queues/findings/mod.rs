@@ -192,7 +192,7 @@ fn role(
     }
     let options = view.policies.of_queue(&name.0, &entry.def).options(&entry.def);
     let expires = options.message_ttl_ms.is_some() || stats.counters.expired > 0;
-    let was_consumed = consumed.contains(entry.id, stats);
+    let was_consumed = consumed.contains(name, stats);
     match options.dead_letter_exchange {
         Some(_) if expires && !was_consumed => Role::Delay,
         // In a retry loop, the work queue gets the dead letters of the delay queue.
