@@ -4,7 +4,7 @@ groups:
   - name: isthmus
     rules:
       - alert: IsthmusDown
-        expr: up{job="isthmus"} == 0
+        expr: up{job=~"isthmus.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -182,6 +182,13 @@ def test_figures_tell_who_leads_and_who_is_heard(cluster):
     eventually(lambda: metrics(leader)["isthmus_cluster_voters_heard"] == 2)
     gone.resume()
     eventually(lambda: metrics(leader)["isthmus_cluster_voters_heard"] == 3)
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    for node in others:
+        node.pause()
+    eventually(lambda: metrics(leader)["isthmus_cluster_leader"] == 0)
+    for node in others:
+        node.resume()
+    eventually(lambda: metrics(cluster.leader())["isthmus_cluster_leader"] == 1)
 
 
 def metrics(node):

@@ -83,6 +83,7 @@ impl Broker {
                 let format = self.broker.format();
                 Cluster {
                     is_damaged: membership.is_damaged(),
+                    is_isolated: membership.member().health().own().progress.is_isolated,
                     repairs: membership.repairs(),
                     format: format.in_use.into(),
                     forwarding: membership.member().forwarding_stats(),

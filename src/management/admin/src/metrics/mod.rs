@@ -238,6 +238,8 @@ pub struct Histogram {
 pub struct Cluster {
     /// Whether the node leads.
     pub is_leader: bool,
+    /// Whether it is a voter that reaches no majority of the voters.
+    pub is_isolated: bool,
     /// The consensus term.
     pub term: u64,
     /// The last entry of the node's log.

@@ -203,8 +203,9 @@ fn alarms(page: &mut Page, now: &Alarms) {
 }
 
 fn write_cluster(page: &mut Page, now: &Cluster) {
-    let help = "Whether this node is the leader";
-    page.gauge("isthmus_cluster_leader", help, u64::from(now.is_leader));
+    // Consensus calls a node the leader until it hears of a later term.
+    let help = "Whether this node is the leader and reaches a majority of the voters";
+    page.gauge("isthmus_cluster_leader", help, u64::from(now.is_leader && !now.is_isolated));
     page.gauge("isthmus_cluster_term", "The consensus term", now.term);
     let help = "Index of the last entry in this node's log";
     page.gauge("isthmus_cluster_last_entry", help, now.last_entry);
