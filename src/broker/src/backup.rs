@@ -143,6 +143,12 @@ impl Backups {
         Backups { storage, pager, stop, is_busy: Arc::default(), threads }
     }
 
+    /// The approximate size of a copy. Page files count in full, because they are copied in full.
+    pub(crate) async fn estimate(&self, driver: &dyn Driver) -> Option<u64> {
+        let Source { snapshot, files } = hold(driver, &self.pager).await?;
+        Some(snapshot.ledger.unpaged_bytes() + files.iter().map(|file| file.bytes()).sum::<u64>())
+    }
+
     /// Makes a copy in `target`, an empty directory.
     pub(crate) async fn make(
         &self,

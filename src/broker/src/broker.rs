@@ -678,6 +678,11 @@ impl Broker {
         self.0.connections.registry.traffic_bytes()
     }
 
+    /// The approximate size of a backup of this node; `None` if it cannot make one now.
+    pub async fn backup_bytes(&self) -> Option<u64> {
+        self.0.backups.estimate(&*self.0.driver).await
+    }
+
     /// Makes a consistent copy in `target`, an empty directory, while everything goes on; a broker
     /// that starts on it has what was committed when it was begun. All of it is durable when this
     /// returns; a failure leaves what was written so far, which is no backup.

@@ -1,11 +1,13 @@
 """Scheduled backups, alerts through SNS, and muted findings."""
 
 import json
+import os
 import resource
 import shutil
 import subprocess
 from pathlib import Path
 
+import pika
 import pytest
 
 from broker import Broker, binary
@@ -106,6 +108,48 @@ def test_a_failing_backup_is_reported_and_retried(own_isthmus, cli, tmp_path) ->
     cli("backup-schedule show", code=1)
     directory.mkdir()
     eventually(lambda: not kinds(own_isthmus))
+
+
+@pytest.mark.single_node("it needs the leader's data directory")
+def test_backups_stay_out_of_the_data_directory(own_isthmus, cli, tmp_path) -> None:
+    (tmp_path / "link").symlink_to(own_isthmus.data_dir)
+    for directory in own_isthmus.data_dir, tmp_path / "link":
+        assert "outside it" in cli(f"backup {directory}/today", code=1)
+        assert "outside it" in cli(f"backup-schedule enable {directory}", code=1)
+    assert not list(own_isthmus.data_dir.glob("today*"))
+    value = {"destination": str(own_isthmus.data_dir), "interval_seconds": 60, "keep": 1}
+    document = {"global_parameters": [{"name": "isthmus.backup-schedule", "value": value}]}
+    api(own_isthmus, "POST", "definitions", document)
+    eventually(lambda: "outside it" in str(api(own_isthmus, "GET", "backup-schedule")[1]["error"]))
+    cli("behaviours disable client-defaults")
+    cli(f"backup {own_isthmus.data_dir}/today")
+    assert "created backup" in cli("audit-log list")
+
+
+@pytest.mark.single_node("it fills the only data volume")
+def test_a_backup_causes_no_disk_alarm_and_evicts_no_trash(small_disk, tmp_path) -> None:
+    disk = small_disk(640)
+    with Broker(disk.path / "data", {"alarms.disk_free": "8MiB"}) as broker:
+        cli, backup = Cli(broker, tmp_path), f"backup {disk.path}/today"
+        fill(broker, "purged", 1)
+        fill(broker, "large", 0)
+        with connect(broker) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for _ in range(30):
+                channel.basic_publish("", "large", os.urandom(1 << 20), pika.BasicProperties(delivery_mode=2))
+        cli("queues purge purged")
+        eventually(lambda: "isthmus_trash_messages 1" in str(broker.get("/metrics")))
+        with disk.filled(leave_bytes=(8 + 512 + 20) << 20):
+            assert "before the trash is evicted" in cli(backup, code=1)
+        cli("trash restore purged")
+        broker.stop()
+        broker.settings["alarms.disk_free"] = f"{(disk.free_bytes >> 20) - 15}MiB"
+        broker.start()
+        cli = Cli(broker, tmp_path)
+        assert "before a disk alarm" in cli(backup, code=1)
+        assert not list(disk.path.glob("today*"))
+        cli(f"backup {tmp_path}/elsewhere")
 
 
 def test_an_invalid_schedule_is_not_imported(own_isthmus) -> None:

@@ -79,6 +79,7 @@ impl Management {
         if let Some(single_sign_on) = &users.single_sign_on {
             api.set_single_sign_on(Arc::clone(single_sign_on));
         }
+        api.set_data_dir(config.data_dir().to_owned());
         if let Some(start) = &config.start {
             api.add_to_backups(crate::source::RECORD_FILE, start.record.to_bytes());
         }

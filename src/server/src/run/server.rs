@@ -133,8 +133,7 @@ impl Server {
         let trash =
             TrashLimits { retention: config.trash.retention.0, bytes: config.trash.bytes_max.0 };
         leader_services.start(api().trash_keeper(trash));
-        leader_services
-            .start(api().backup_scheduler(config.data_dir().to_owned(), resources.backup_s3));
+        leader_services.start(api().backup_scheduler(resources.backup_s3));
         leader_services.start(api().alert_publisher());
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());

@@ -1,4 +1,4 @@
-//! A directory of scheduled backups. Everything here blocks.
+//! A directory of backups. Everything here blocks.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -28,23 +28,53 @@ pub(super) fn check(directory: &Path) -> Result<(), String> {
     ))
 }
 
-/// Refuses a backup that would not fit, or would cause a disk alarm.
-pub(super) fn check_space(
-    directory: &Path,
-    needed: u64,
-    data_dir: &Path,
-    alarm_limit: u64,
-) -> Result<(), String> {
-    let stat = statvfs(directory).map_err(|error| failed(directory)(error.into()))?;
+fn is_same_volume(one: &Path, other: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).ok();
-    let reserved = if device(directory) == device(data_dir) { alarm_limit } else { 0 };
-    let free = stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(reserved);
-    if free > needed {
+    device(one) == device(other)
+}
+
+/// Refuses a directory that would be lost with the data. A volume that is mounted there is not.
+pub(super) fn check_outside(directory: &Path, data_dir: &Path) -> Result<(), String> {
+    let (Ok(real), Ok(data)) = (directory.canonicalize(), data_dir.canonicalize()) else {
+        return Ok(());
+    };
+    if !real.starts_with(&data) || !is_same_volume(&real, &data) {
         return Ok(());
     }
     Err(format!(
-        "the backup needs about {}, and {} has room for {}",
-        bytes(needed),
+        "a backup in {} would be lost with the data directory {}; choose a directory outside it",
+        directory.display(),
+        data.display()
+    ))
+}
+
+/// What a backup needs, and what it must leave free on the volume of the data.
+pub(super) struct Space {
+    pub(super) needed: u64,
+    pub(super) alarm_limit: u64,
+    pub(super) for_trash: u64,
+}
+
+/// Refuses a backup that would not fit, would cause a disk alarm, or would evict the trash.
+pub(super) fn check_space(directory: &Path, data_dir: &Path, space: &Space) -> Result<(), String> {
+    let stat = statvfs(directory).map_err(|error| failed(directory)(error.into()))?;
+    let mut free = stat.f_bavail.saturating_mul(stat.f_frsize);
+    let mut advice = "; free some space, or choose another volume";
+    if is_same_volume(directory, data_dir) {
+        free = free.saturating_sub(space.alarm_limit);
+        advice = " before a disk alarm blocks publishers; choose another volume than the data's";
+        if free > space.needed {
+            free = free.saturating_sub(space.for_trash);
+            advice = " before the trash is evicted; choose another volume than the data's, or \
+                      empty the trash";
+        }
+    }
+    if free > space.needed {
+        return Ok(());
+    }
+    Err(format!(
+        "the backup needs about {}, and {} has room for {}{advice}",
+        bytes(space.needed),
         directory.display(),
         bytes(free)
     ))

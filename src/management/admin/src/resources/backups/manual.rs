@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use axum::Json;
@@ -11,10 +12,12 @@ use isthmus_api::backup::{BackupSummary, CreateBackup, RestoreResumed};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::fs::StagedDirectory;
 use isthmus_broker::{Backup, BackupError, BackupOptions, RestorePause};
+use isthmus_model::Behaviour;
 
 use crate::api::body::Body;
 use crate::api::caller::{Caller, Tag};
-use crate::api::{Api, ApiError, ApiState};
+use crate::api::{Api, ApiError, ApiState, request};
+use crate::resources::audit_log::Action;
 
 impl Api {
     /// Adds a file to every backup.
@@ -38,25 +41,39 @@ pub(super) async fn post(
         io::ErrorKind::InvalidInput => ApiError::Invalid(error.to_string()),
         _ => ApiError::Failed(error.to_string()),
     })?;
+    if let Some(parent) = directory.parent() {
+        check(&api, parent).await?;
+    }
     let shown = directory.display().to_string();
     tracing::info!(directory = %shown, user = %caller.user.name(), allow_stale, skip_key_check, "backup started");
     // A task of its own, so that it continues if the client disconnects. The log tells how it
     // ended.
-    let backup = isthmus_tasks::reported("api-request", async move {
+    let backup = request::spawn(async move {
         let written = write(&api, &staged, BackupOptions { allow_stale, skip_key_check }).await;
         let result = written.and_then(|backup| complete(staged).map(|()| backup));
         match &result {
             Ok(Backup { index, bytes, .. }) => {
                 tracing::info!(directory = %shown, index, bytes, "backup finished");
+                api.audit(Action::Created, "backup", "", &shown);
             }
             Err(error) => tracing::error!(directory = %shown, %error, "backup failed"),
         }
         result
-    })
-    .spawn();
+    });
     let Backup { index, page_files, bytes, master_key, recovery_key } =
         backup.await.map_err(|_| ApiError::Unavailable)??;
     Ok(Json(BackupSummary { directory, index, page_files, bytes, master_key, recovery_key }))
+}
+
+async fn check(api: &Api, parent: &Path) -> Result<(), ApiError> {
+    match api.check_backup_location(parent).await {
+        // Scripts for earlier releases may copy their backups from there.
+        Err(error) if !api.recent_settings()?.is_enabled(Behaviour::ClientDefaults) => {
+            tracing::warn!("{error}");
+        }
+        checked => checked?,
+    }
+    api.check_backup_space(parent).await
 }
 
 /// Ends the pause after a restore.

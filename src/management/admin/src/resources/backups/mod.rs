@@ -6,6 +6,7 @@ mod names;
 mod s3;
 mod scheduler;
 
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use isthmus_model::now_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use self::directory::Space;
 pub use self::s3::BackupS3;
 use crate::api::body::{Body, NoBody};
 use crate::api::findings::finding::{About, Finding, Kind};
@@ -42,6 +44,7 @@ const STATE: &str = "backups.progress";
 
 #[derive(Default)]
 pub(crate) struct Backups {
+    data_dir: OnceLock<PathBuf>,
     s3: OnceLock<BackupS3>,
     is_running: AtomicBool,
     /// Tells the scheduler to try again at once.
@@ -146,6 +149,33 @@ pub(crate) fn findings(api: &Api, settings: &Settings) -> Vec<Finding> {
 }
 
 impl Api {
+    /// Names the directory whose data is backed up.
+    pub fn set_data_dir(&self, data_dir: PathBuf) {
+        self.backups.data_dir.set(data_dir).ok();
+    }
+
+    /// See [`directory::check_outside`].
+    async fn check_backup_location(&self, parent: &Path) -> Result<(), ApiError> {
+        let Some(data_dir) = self.backups.data_dir.get().cloned() else { return Ok(()) };
+        let parent = parent.to_owned();
+        let checked = spawn_blocking(move || directory::check_outside(&parent, &data_dir));
+        checked.await?.map_err(ApiError::Precondition)
+    }
+
+    /// See [`directory::check_space`].
+    async fn check_backup_space(&self, parent: &Path) -> Result<(), ApiError> {
+        let Some(data_dir) = self.backups.data_dir.get().cloned() else { return Ok(()) };
+        // Without data to copy, the backup fails and says why.
+        let Some(needed) = self.broker()?.backup_bytes().await else { return Ok(()) };
+        let (parent, metrics) = (parent.to_owned(), self.metrics.get().cloned());
+        let for_trash = self.headroom_for_trash();
+        let checked = spawn_blocking(move || {
+            let alarm_limit = metrics.map_or(0, |metrics| metrics.alarms().disk_free_limit_bytes);
+            directory::check_space(&parent, &data_dir, &Space { needed, alarm_limit, for_trash })
+        });
+        checked.await?.map_err(ApiError::Precondition)
+    }
+
     pub(crate) fn write_backups(&self, page: &mut Page) {
         let scheduled = self.recent_settings().ok().and_then(|settings| Scheduled::read(&settings));
         let last = scheduled.and_then(|it| it.progress.last);
@@ -172,7 +202,10 @@ async fn put(State(api): ApiState, body: Body<BackupSchedule>) -> Result<StatusC
         return Err(ApiError::Precondition(why.to_owned()));
     }
     let local = match schedule.check().map_err(ApiError::Invalid)? {
-        BackupDestination::Directory(path) => path.to_owned(),
+        BackupDestination::Directory(path) => {
+            api.check_backup_location(path).await?;
+            path.to_owned()
+        }
         BackupDestination::S3 { .. } => {
             api.backups.s3().map_err(ApiError::Precondition)?.staging_dir.clone()
         }

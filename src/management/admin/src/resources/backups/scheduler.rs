@@ -1,6 +1,6 @@
 //! Makes the scheduled backups while this node leads.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,22 +28,17 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 impl Api {
-    /// The service that makes scheduled backups of the data in `data_dir`.
-    pub fn backup_scheduler(
-        self: Arc<Self>,
-        data_dir: PathBuf,
-        s3: Option<BackupS3>,
-    ) -> impl LeaderService {
+    /// The service that makes scheduled backups.
+    pub fn backup_scheduler(self: Arc<Self>, s3: Option<BackupS3>) -> impl LeaderService {
         if let Some(s3) = s3 {
             self.backups.s3.set(s3).ok();
         }
-        Scheduler { api: self, data_dir }
+        Scheduler { api: self }
     }
 }
 
 struct Scheduler {
     api: Arc<Api>,
-    data_dir: PathBuf,
 }
 
 async fn blocking<T: Send + 'static>(
@@ -109,6 +104,7 @@ impl Scheduler {
         self.api.backups.is_running.store(true, Ordering::Relaxed);
         match schedule.check()? {
             BackupDestination::Directory(path) => {
+                self.api.check_backup_location(path).await.map_err(|error| error.to_string())?;
                 let (staged, bytes) = self.stage(path, names, name).await?;
                 blocking(move || manual::complete(staged).map_err(|error| error.to_string()))
                     .await?;
@@ -131,23 +127,16 @@ impl Scheduler {
         names: &Names,
         name: &str,
     ) -> Result<(StagedDirectory, u64), String> {
-        let ledger = self
-            .api
-            .inspect(|leader| leader.ledger().clone())
-            .await
-            .map_err(|error| error.to_string())?;
-        let (parent, data_dir, metrics) =
-            (parent.to_owned(), self.data_dir.clone(), self.api.metrics.get().cloned());
-        let (names, target) = (names.clone(), parent.join(name));
-        let preparing = blocking(move || {
-            let needed = ledger.unpaged_bytes() + ledger.page_files().into_values().sum::<u64>();
-            let alarm_limit = metrics.map_or(0, |metrics| metrics.alarms().disk_free_limit_bytes);
-            directory::check(&parent)?;
-            directory::remove_partial(&parent, &names)?;
-            directory::check_space(&parent, needed, &data_dir, alarm_limit)?;
-            StagedDirectory::create(&target).map_err(|error| error.to_string())
-        });
-        let staged = preparing.await?;
+        let (owned, names, target) = (parent.to_owned(), names.clone(), parent.join(name));
+        blocking(move || {
+            directory::check(&owned)?;
+            directory::remove_partial(&owned, &names)
+        })
+        .await?;
+        self.api.check_backup_space(parent).await.map_err(|error| error.to_string())?;
+        let staged =
+            blocking(move || StagedDirectory::create(&target).map_err(|error| error.to_string()))
+                .await?;
         let backup = manual::write(&self.api, &staged, BackupOptions::default()).await;
         let bytes = backup.map_err(|error| error.to_string())?.bytes;
         Ok((staged, bytes))

@@ -30,6 +30,12 @@ impl Api {
         Keeper(self)
     }
 
+    /// The headroom below which items are evicted; 0 if there are none, or this node does not lead.
+    pub(crate) fn headroom_for_trash(&self) -> u64 {
+        let (_, bytes) = *self.trash.totals.lock();
+        if bytes == 0 { 0 } else { DISK_MARGIN + bytes }
+    }
+
     /// The least that a node can write before its disk alarm, assuming that all have the same limit.
     pub(crate) async fn disk_headroom(&self) -> Result<u64, ApiError> {
         let Some(metrics) = self.metrics.get().cloned() else { return Ok(u64::MAX) };
