@@ -86,6 +86,17 @@ fn examine(config: &Arc<Config>) -> Vec<String> {
     if data_dir.exists() && !data_dir.is_dir() {
         errors.push(format!("data_dir: {} is not a directory", data_dir.display()));
     }
+    if let Some(limit) = config.alarms.disk_free.0
+        && let Some(free) = crate::alarms::disk_free_bytes(data_dir)
+        && free < limit.0
+    {
+        tracing::warn!(
+            free_bytes = free,
+            limit_bytes = limit.0,
+            "the data directory has less free space than alarms.disk_free, so publishers would be \
+             blocked; lower the limit, or free some space"
+        );
+    }
     errors.extend(error_of(crate::empty_dir::check(config)));
     errors.extend(error_of(crate::test_mode::marker::check(config)));
     let scripts = crate::test_mode::scripts::list(config);

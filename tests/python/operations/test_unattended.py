@@ -293,6 +293,12 @@ def test_a_configuration_in_the_environment_overrides_the_default_context(cli, t
     assert cli("status", ISTHMUS_CONFIG="isthmus.toml").split()[:2] == ["url", cli.url]
 
 
+def test_a_disk_limit_above_the_free_space_fails_the_strict_check(cli, tmp_path) -> None:
+    (tmp_path / "isthmus.toml").write_text(f'data_dir = "{tmp_path}"\nalarms.disk_free = "1000TiB"')
+    cli.env = {}
+    assert "less free space than alarms.disk_free" in cli("check --strict isthmus.toml", code=1)
+
+
 def test_a_low_open_file_limit_fails_both_checks(own_isthmus, cli, tmp_path) -> None:
     (tmp_path / "isthmus.toml").touch()
     checked = subprocess.run(
