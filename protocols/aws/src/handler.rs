@@ -205,7 +205,8 @@ async fn serve(
     let (headers, max) = (head.headers, body_bytes_max(protocol, head.headers));
     if head.method == "GET" && links::is_link(head.query) {
         *service = Some(&sns::SERVICE);
-        return Box::pin(links::follow(&connection.shared, head.query)).await;
+        let address = connection.peer().address;
+        return Box::pin(links::follow(&connection.shared, head.query, address)).await;
     }
     let options = &connection.shared.options;
     if test_mode::is_unverified(connection, head) {

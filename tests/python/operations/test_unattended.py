@@ -163,6 +163,9 @@ def test_findings_are_published_unless_they_are_muted(own_isthmus, cli) -> None:
     assert "does not exist" in cli("alert-topic enable operations", code=1).lower()
     cli("topics create unheard")
     assert "no confirmed subscription" in cli.on_terminal("alert-topic enable unheard", "")[1]
+    assert "no confirmed subscription" in cli("alert-topic test", code=1)
+    eventually(lambda: "alerts_failing" in kinds(own_isthmus), 30)
+    assert "no confirmed subscription" in cli("alert-topic show")
     assert "no current finding" in cli.on_terminal("findings mute node_away 3 --for 1h", "")[1]
     subscribe_inbox(own_isthmus, cli)
     cli("alert-topic enable operations")
@@ -186,7 +189,6 @@ def test_findings_are_published_unless_they_are_muted(own_isthmus, cli) -> None:
     assert "unmuted finding queue_paused of quiet" in cli("audit-log list")
 
     cli("topics delete operations")
-    cli("queues pause inbox")
     eventually(lambda: "alerts_failing" in kinds(own_isthmus), 30)
     cli("alert-topic disable")
     eventually(lambda: "alerts_failing" not in kinds(own_isthmus))

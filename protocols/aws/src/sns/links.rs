@@ -2,11 +2,13 @@
 //!
 //! A token names a subscription and has its secret. Only the endpoint is ever sent one.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use isthmus_broker::Author;
 use isthmus_model::{CommandError, SettingKey, SettingKind};
 use isthmus_notify::SigningKey;
 
@@ -78,9 +80,14 @@ pub(super) async fn confirm(
     Ok(subscription.arn.clone())
 }
 
-async fn unsubscribe(shared: &Shared, fields: Fields<'_, '_>) -> Result<(), Error> {
+async fn unsubscribe(
+    shared: &Shared,
+    fields: Fields<'_, '_>,
+    address: SocketAddr,
+) -> Result<(), Error> {
     holder(shared, fields)?;
-    let change = Change::begin(shared, None).await;
+    let author = Author { user: "(unsubscribe link)".into(), address, protocol: "SNS", request: 0 };
+    let change = Change::begin(shared, Some(author)).await;
     let subscription = holder(shared, fields)?;
     match subscription.state {
         State::Confirmed => {
@@ -105,12 +112,16 @@ pub(crate) fn is_link(query: &str) -> bool {
 }
 
 /// Executes a link.
-pub(crate) async fn follow(shared: &Shared, query: &str) -> Result<Answer, Error> {
+pub(crate) async fn follow(
+    shared: &Shared,
+    query: &str,
+    address: SocketAddr,
+) -> Result<Answer, Error> {
     let form = form::read(query)?;
     let fields = Fields::of(&form, Protocol::Query);
     let answer = |operation| Answer::new(Protocol::Query, SERVICE.xml, operation, 256);
     if fields.required("Action")? == "Unsubscribe" {
-        return unsubscribe(shared, fields).await.map(|()| answer("Unsubscribe"));
+        return unsubscribe(shared, fields, address).await.map(|()| answer("Unsubscribe"));
     }
     let mut answer = answer("ConfirmSubscription");
     answer.text("SubscriptionArn", &confirm(shared, fields, State::Confirmed).await?);

@@ -32,7 +32,7 @@ impl AlertTopic {
 pub struct AlertTopicStatus {
     /// Null if alerts are disabled.
     pub target: Option<AlertTopic>,
-    /// Why the last alert could not be published.
+    /// Why alerts cannot be published, or would reach nobody.
     pub error: Option<String>,
 }
 

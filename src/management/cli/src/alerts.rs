@@ -89,11 +89,6 @@ pub(super) fn run(broker: &Broker, args: &AlertTopicArgs) -> Result<(), ManageEr
         AlertTopicCommand::Test => {
             broker.post(&format!("{PATH}/test"), &Object::new())?;
             say("test alert published; check that its subscribers have received it");
-            broker
-                .get::<AlertTopicStatus>(PATH)?
-                .target
-                .iter()
-                .for_each(|it| warn_if_unheard(broker, it));
         }
     }
     Ok(())

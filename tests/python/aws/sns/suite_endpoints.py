@@ -15,6 +15,7 @@ from botocore.client import BaseClient
 from broker import Broker
 from helpers import eventually
 from namespace import has_namespaces
+from test_mqtt import api
 from wire import connect, refused
 
 from .objects import Queue, Topic, attribute, fetch, retries, verify
@@ -37,7 +38,7 @@ def test_a_slow_web_hook_is_given_up_and_holds_up_nothing(topic: Topic, hook: Ho
 
 
 @pytest.mark.parametrize("version", ["1", "2"])
-def test_the_life_of_a_web_hook(sns: BaseClient, hook: Hook, version: str) -> None:
+def test_the_life_of_a_web_hook(broker: Broker, sns: BaseClient, hook: Hook, version: str) -> None:
     def listed() -> list[str]:
         return [
             s["SubscriptionArn"]
@@ -68,6 +69,7 @@ def test_the_life_of_a_web_hook(sns: BaseClient, hook: Hook, version: str) -> No
     fetch(got.json["UnsubscribeURL"])
     ended = hook.next()
     assert (ended.json["Type"], listed()) == ("UnsubscribeConfirmation", [])
+    eventually(lambda: "(unsubscribe link)" in str(api(broker, "GET", "activity")[1]))
     topic.publish("too late")
     sns.confirm_subscription(
         TopicArn=topic.arn, Token=ended.json["Token"], AuthenticateOnUnsubscribe="true"

@@ -126,6 +126,7 @@ test('task: schedule backups', async (t) => {
 test('task: get alerts without Prometheus, and mute one', async (t) => {
   await filled(t, 'reports', ['one'])
   await api(ui.base, 'PUT', 'topics/%2F/operations', {})
+  await api(ui.base, 'POST', 'topics/%2F/operations/subscriptions', { protocol: 'sqs', endpoint: 'reports' })
   await api(ui.base, 'PUT', 'queues/%2F/reports/pause')
   await open(ui.page, 'cluster?tab=alerts')
   await press('Set topic')

@@ -4,6 +4,8 @@ mod message;
 pub(crate) mod mutes;
 mod service;
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -31,9 +33,12 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/finding-mutes/{kind}" administrator mutes::delete "End the mute with this `?vhost=&name=`";
 };
 
+/// Time to confirm a new subscription, and for a new leader to load the topics.
+const GRACE: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(crate) struct Alerts {
-    /// Why the last alert could not be published.
+    /// Why alerts cannot be published, or would reach nobody.
     error: Mutex<Option<String>>,
 }
 
@@ -43,6 +48,18 @@ impl Api {
         let user = Internal::without_login(&self.directory, LOCAL_ADMIN);
         let caller = SnsCaller { user, author: None, vhost: target.vhost.clone() };
         Ok(self.sns()?.topic(caller, target.topic.clone()))
+    }
+
+    /// SNS accepts a message without subscribers, and discards it.
+    async fn must_have_subscriber(&self, target: &AlertTopic) -> Result<(), ApiError> {
+        if self.alert_topic(target)?.get(false).await?.summary.subscriptions_confirmed > 0 {
+            return Ok(());
+        }
+        Err(ApiError::Precondition(format!(
+            "topic '{}' has no confirmed subscription; subscribe to it, or confirm a pending \
+             subscription",
+            target.topic
+        )))
     }
 
     /// Also during a resource alarm, which most needs an operator. Alerts are few and small.
@@ -55,13 +72,16 @@ impl Api {
 
 pub(crate) fn finding(api: &Api) -> Option<Finding> {
     let error = api.alerts.error.lock().clone()?;
-    Some(Finding::new(
-        Kind::AlertsFailing,
-        About::Node(None),
-        "Alerts cannot be published",
-        format!("They are retried. The last error: {}", quoted(&error)),
-        "Check the topic that `isthmus alert-topic show` names.",
-    ))
+    Some(
+        Finding::new(
+            Kind::AlertsFailing,
+            About::Node(None),
+            "Alerts cannot be published",
+            format!("They are retried. The last error: {}", quoted(&error)),
+            "Check the topic that `isthmus alert-topic show` names.",
+        )
+        .after(GRACE),
+    )
 }
 
 async fn get(State(api): ApiState) -> Result<Json<AlertTopicStatus>, ApiError> {
@@ -111,6 +131,7 @@ async fn test(State(api): ApiState, caller: Caller, _: NoBody) -> Result<StatusC
         severity: target.severity,
         ..Alert::new(&finding, now_ms())
     };
+    api.must_have_subscriber(&target).await?;
     api.publish_alert(&target, &alert).await?;
     Ok(StatusCode::NO_CONTENT)
 }

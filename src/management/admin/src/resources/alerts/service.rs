@@ -161,6 +161,8 @@ impl Publisher {
         target: &AlertTopic,
         outbox: &mut VecDeque<Alert>,
     ) -> Result<(), ApiError> {
+        // Also while no alert is due, so that the finding comes before the emergency.
+        self.0.must_have_subscriber(target).await?;
         while let Some(alert) = outbox.front() {
             self.0.publish_alert(target, alert).await?;
             outbox.pop_front();
