@@ -54,6 +54,46 @@ def test_a_connection_tells_its_application_channels_and_consumers(isthmus, name
         publishing.queue_delete(name)
 
 
+def test_the_overview_counts_only_what_the_user_may_see(own_isthmus):
+    def overview():
+        return ask(own_isthmus, "GET", "overview", user="tenant:pw").json
+
+    def traffic():
+        paths = "traffic", "traffic/history"
+        rows, history = (ask(own_isthmus, "GET", path, user="tenant:pw") for path in paths)
+        return bool(rows.json), history.status
+
+    everything = {"configure": ".*", "write": ".*", "read": ".*"}
+    ask(own_isthmus, "PUT", "vhosts/own")
+    ask(own_isthmus, "PUT", "users/tenant", {"password": "pw", "tags": "management"})
+    ask(own_isthmus, "PUT", "permissions/own/tenant", everything)
+    with connect(own_isthmus, "other") as other, connect(own_isthmus, "own", "own") as own:
+        for connection, count in (other, 7), (own, 2):
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for queue in "jobs", "idle":
+                channel.queue_declare(queue, durable=True)
+            channel.basic_consume("idle", print)
+            for _ in range(count):
+                channel.basic_publish("", "jobs", b"job")
+        seen = overview()
+        assert (seen["queue_totals"]["messages"], seen["message_stats"]["publish"]) == (2, 2)
+        assert seen["message_stats"]["confirm"] == 0
+        exchanges = len(ask(own_isthmus, "GET", "exchanges/own").json)
+        objects = {"queues": 2, "exchanges": exchanges, "consumers": 1, "connections": 0, "channels": 0}
+        assert seen["object_totals"] == objects
+        assert traffic() == (False, 403)
+        ask(own_isthmus, "PUT", "permissions/%2F/tenant", everything)
+        login = pika.PlainCredentials("tenant", "pw")
+        where = pika.ConnectionParameters("127.0.0.1", own_isthmus.ports["amqp"], credentials=login)
+        with pika.BlockingConnection(where) as connection:
+            connection.channel()
+            seen = overview()
+        assert (seen["queue_totals"]["messages"], seen["message_stats"]["confirm"]) == (9, 9)
+        assert (seen["object_totals"]["connections"], seen["object_totals"]["channels"]) == (1, 1)
+        assert traffic() == (True, 200)
+
+
 def quoted(text):
     return text.replace("#", "%23").replace(" ", "%20")
 

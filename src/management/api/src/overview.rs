@@ -123,7 +123,7 @@ pub struct ChurnRates {
     pub queue_deleted_details: RateDetails,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MessageTotals {
     #[serde(flatten)]
     pub stats: MessageStats,

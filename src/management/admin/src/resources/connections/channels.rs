@@ -53,7 +53,7 @@ pub(super) fn channel_name(connection: &ConnectionStatus, number: u16) -> String
 }
 
 /// The channels of some connections.
-async fn channels_of(
+pub(super) async fn channels_of(
     api: &Api,
     connections: &[ConnectionStatus],
 ) -> Result<Vec<Channel>, ApiError> {

@@ -316,6 +316,12 @@ fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError
     Ok(all.filter(|connection| sees(connection.user.as_ref())).collect())
 }
 
+/// How many connections and channels `caller` may see.
+pub(crate) async fn counts(api: &Api, caller: &Caller) -> Result<(usize, u64), ApiError> {
+    let connections = visible(api, caller)?;
+    Ok((connections.len(), channels::channels_of(api, &connections).await?.len() as u64))
+}
+
 /// What `look` makes of the connections that `caller` may see, `with_applications` or without.
 pub(crate) async fn with_roster<T: Send + 'static>(
     api: &Api,

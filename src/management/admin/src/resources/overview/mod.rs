@@ -2,6 +2,7 @@
 
 pub(crate) mod findings;
 mod history;
+mod restricted;
 
 use std::sync::Arc;
 
@@ -24,9 +25,9 @@ use crate::resources::compatibility::{ERLANG_VERSION, RABBITMQ_VERSION};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/whoami" management whoami "The authenticated user";
-    get    "/api/overview" management overview "Totals of all objects and messages";
+    get    "/api/overview" management overview "Totals of the objects and messages that the user may see";
     get    "/api/history" monitoring history::of_totals "Totals per second for 10 minutes, or per minute for a day";
-    get    "/api/traffic" management history::traffic "Connections, messages and rates by protocol";
+    get    "/api/traffic" management history::traffic "Connections, messages and rates by protocol; empty unless the user may see all virtual hosts";
     get    "/api/traffic/history" management history::of_traffic "Messages by protocol, per second for 10 minutes or per minute for a day";
 };
 
@@ -123,7 +124,7 @@ async fn overview(
         (stats::lengths(&values, details), totals)
     });
     let is_monitoring = caller.is(Tag::Monitoring);
-    Ok(Json(Overview {
+    let mut overview = Overview {
         product_name: "Isthmus".into(),
         product_version: api.status.version().into(),
         rabbitmq_version: RABBITMQ_VERSION.into(),
@@ -174,5 +175,9 @@ async fn overview(
         message_stats,
         listeners: is_monitoring.then(|| listeners(&api)),
         contexts: is_monitoring.then(Vec::new),
-    }))
+    };
+    if !is_monitoring {
+        restricted::restrict(&api, &caller, &mut overview).await?;
+    }
+    Ok(Json(overview))
 }

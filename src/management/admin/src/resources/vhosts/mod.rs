@@ -1,9 +1,9 @@
 //! Virtual hosts.
 
 pub(crate) mod search;
+pub(crate) mod sums;
 
 use std::collections::{BTreeMap, HashMap};
-use std::ops::BitOr;
 use std::sync::Arc;
 
 use axum::Json;
@@ -14,8 +14,9 @@ use isthmus_api::stats::RateDetails;
 use isthmus_api::vhosts::{PutVhost, Vhost};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::vhost;
-use isthmus_model::{CommandError, SettingKey, SettingKind, VHOST_PROTECTED, now_ms};
+use isthmus_model::{CommandError, SettingKey, SettingKind, VHOST_PROTECTED};
 
+use self::sums::Sums;
 use crate::api::body::{Body, WithSchema};
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::Part;
@@ -23,7 +24,6 @@ use crate::api::routes::{Route, table};
 use crate::api::signature::List;
 use crate::api::view::{View, spawn_blocking};
 use crate::api::{Api, ApiError, ApiState, stats};
-use crate::mirror::{QUEUE_SERIES, QueueFlags, Wanted, queue_point};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/vhosts" management list "All virtual hosts";
@@ -57,6 +57,18 @@ pub(crate) async fn seen_by(caller: &Caller, api: &Api) -> Result<Vec<Arc<str>>,
     Ok(seen)
 }
 
+/// The same, or `None` if that is all of them.
+pub(crate) async fn limited_to(
+    caller: &Caller,
+    api: &Api,
+) -> Result<Option<Vec<Arc<str>>>, ApiError> {
+    if caller.is(Tag::Monitoring) {
+        return Ok(None);
+    }
+    let (seen, all) = (seen_by(caller, api).await?, names(api).await?);
+    Ok((seen != all).then_some(seen))
+}
+
 async fn get(
     State(api): ApiState,
     caller: Caller,
@@ -64,15 +76,6 @@ async fn get(
 ) -> Result<Json<Vhost>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     statuses(&api, vec![vhost.into()]).await?.pop().map(Json).ok_or(ApiError::NotFound)
-}
-
-/// The statistics of a virtual host's queues, indexed like [`QUEUE_SERIES`].
-#[derive(Default)]
-struct Sums {
-    values: [u64; QUEUE_SERIES.len()],
-    rates: [f64; QUEUE_SERIES.len()],
-    /// The ready messages that are in streams.
-    in_streams: u64,
 }
 
 async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Vhost>, ApiError> {
@@ -103,15 +106,9 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Vhost>, ApiErro
         known.sort(&topology);
         let mut sums: HashMap<&str, Sums> =
             names.iter().map(|name| (&**name, Sums::default())).collect();
-        let used = (0..QUEUE_SERIES.len()).map(QueueFlags::series);
-        let (wanted, at_ms) = (Wanted::with(used.fold(QueueFlags::RATES, BitOr::bitor)), now_ms());
-        for (queue, known) in known.select(|_| true, wanted, at_ms).0 {
-            if let (Some(known), Some(sums)) = (known, sums.get_mut(&*queue.vhost)) {
-                for (series, value) in queue_point(at_ms, &known.stats).values.iter().enumerate() {
-                    sums.values[series] += value;
-                    sums.rates[series] += known.rate(series, at_ms);
-                }
-                sums.in_streams += if queue.entry.def.is_stream() { known.stats.ready } else { 0 };
+        for (queue, known) in sums::used_queues(&known) {
+            if let Some(sums) = sums.get_mut(&*queue.vhost) {
+                sums.add(queue, known);
             }
         }
         names.iter().map(|name| status(name, &sums[&**name])).collect()

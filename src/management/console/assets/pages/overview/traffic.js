@@ -57,8 +57,9 @@ export function trafficByProtocol() {
       if (error.status === 404) return null
       throw error
     })
-    node.hidden = all === null
-    if (!all) return
+    // It is empty for a user who may not see all virtual hosts.
+    node.hidden = !all?.length
+    if (!all?.length) return
     protocols.update(all.filter((one) => one.protocol !== 'http' || isUsed(one)))
     const used = all.some(isUsed) ? all.filter(isUsed) : all.slice(0, 1)
     const counts = ['received', 'delivered'].flatMap((name) => used.map(({ protocol }) => `${protocol}_${name}`))
