@@ -148,6 +148,11 @@ impl<'a> Actor<'a> {
 
 /// The subscriber that a subscription has stored.
 pub(super) fn stored_subscriber(text: &str) -> Result<Subscriber, Error> {
-    let unknown = || Error::new(Code::AccessDenied, "the subscriber is not known; subscribe again");
+    let unknown = || {
+        Error::new(
+            Code::AccessDenied,
+            "the subscriber was deleted or is not known; subscribe again",
+        )
+    };
     Subscriber::read(text).ok_or_else(unknown)
 }

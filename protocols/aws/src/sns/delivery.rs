@@ -25,12 +25,13 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::mark::Mark;
 use super::mobile::{self, Miss, Pace};
 use super::notification::{Addressing, Notification};
 use super::replay::is_running as is_replaying;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
-use super::{links, routing, service_client};
+use super::{drops, links, routing, service_client};
 use crate::common::error::Error;
 use crate::common::head::{Field, uuid, write_field};
 use crate::common::message::{Draft, Message, message_id};
@@ -275,6 +276,11 @@ impl Entry {
             || self.redrives() > 0
     }
 
+    /// Whether it was routed by the binding of [`routing::Plan::Drop`].
+    fn is_forbidden(&self) -> bool {
+        self.0.annotations.as_ref().and_then(|known| Mark::of(known)) == Some(Mark::Raw)
+    }
+
     /// How often it was dead-lettered from its outbox, to which only a redrive can return it.
     fn redrives(&self) -> u64 {
         let mut deaths = self.0.annotations.iter().flat_map(|known| &known.deaths);
@@ -357,6 +363,10 @@ impl Courier {
         let (has_ended, is_notification) =
             (subscription.ended_s.is_some(), entry.is_from(&self.topic));
         if !is_notification {
+            if entry.is_forbidden() {
+                let reason = "the subscriber was deleted or was not allowed to read the topic";
+                return Some(self.discard(Discard::Rejected, reason.to_owned()));
+            }
             let Some(state) = message.text(Field::Confirmation) else {
                 self.shared.counts.discard(Discard::NotPublished, 1);
                 return Some(LeaseEnd::Delete);
@@ -454,6 +464,10 @@ impl Courier {
         let mut status = self.subscription.status.lock();
         status.delivered += notifications;
         status.last_error = None;
+        if status.drops.note_delivery() {
+            drop(status);
+            drops::save_later(&self.shared, &self.subscription.key);
+        }
     }
 
     fn retries(&self) -> RetryPolicy {
@@ -487,7 +501,8 @@ impl Courier {
     fn discard(&self, kind: Discard, reason: String) -> LeaseEnd {
         self.shared.counts.discard(kind, 1);
         add(&self.topic.counts.dropped, 1);
-        self.subscription.status.lock().dropped += 1;
+        self.shared.sns().note_counted(&self.topic);
+        drops::count(&self.shared, &self.subscription, &reason);
         self.report(reason, "dropped the message");
         LeaseEnd::Delete
     }

@@ -22,7 +22,7 @@ type ByTopic = BTreeMap<(Arc<str>, String), TopicFailures>;
 /// Topics with failed deliveries, failing providers, and the subscriptions' dead-letter queues.
 pub(crate) fn report(shared: &Shared) -> SnsHealth {
     let (mut topics, mut dead_letter_queues) = (ByTopic::new(), BTreeSet::new());
-    let mut scan = Scan::new(Selection::All);
+    let (mut scan, now_ms) = (Scan::new(Selection::All), shared.env.now_ms());
     while !scan.is_done() {
         let catalog = shared.sns().catalog();
         let slice = scan.next(&catalog, SLICE);
@@ -32,7 +32,7 @@ pub(crate) fn report(shared: &Shared) -> SnsHealth {
             if let Some((_, queue)) = arn.as_deref().and_then(queue_of) {
                 dead_letter_queues.insert((Arc::clone(&subscription.key.vhost), queue.into()));
             }
-            add_failures(&mut topics, &subscription);
+            add_failures(&mut topics, &subscription, now_ms);
         }
     }
     SnsHealth {
@@ -42,10 +42,12 @@ pub(crate) fn report(shared: &Shared) -> SnsHealth {
     }
 }
 
-fn add_failures(topics: &mut ByTopic, subscription: &Subscription) {
+fn add_failures(topics: &mut ByTopic, subscription: &Subscription, now_ms: u64) {
     let status = subscription.status.lock();
+    let drops = status.drops.recent(now_ms);
     // Single phones and devices fail all the time. Their provider is reported instead.
-    let has_failed = !subscription.protocol.is_mobile() && status.failed_attempts > 0;
+    let has_failed =
+        !subscription.protocol.is_mobile() && (status.failed_attempts > 0 || drops.is_some());
     if !subscription.state.is_active() || !(has_failed || status.blocked.is_some()) {
         return;
     }
@@ -57,12 +59,15 @@ fn add_failures(topics: &mut ByTopic, subscription: &Subscription) {
             ..TopicFailures::default()
         });
     topic.failed_attempts += status.failed_attempts;
-    topic.dropped += status.dropped;
+    if let Some((count, age)) = drops {
+        topic.dropped += count;
+        topic.since_drop = Some(topic.since_drop.map_or(age, |other| other.min(age)));
+    }
     topic.is_blocked |= status.blocked.is_some();
     if let Some(problem) = status.problem() {
         topic.failing += 1;
         // The error that has cost messages explains the finding best.
-        if topic.error.is_none() || status.dropped > 0 {
+        if topic.error.is_none() || drops.is_some() {
             topic.error = Some(problem.to_owned());
         }
         if topic.failing_ids.len() < NAMED_MAX {

@@ -21,7 +21,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{BoxFuture, join, join_all, join3};
 use isthmus_broker::{Client, Environment, LeaderService, Settings};
 use isthmus_model::{CommandError, SettingKey, SettingKind};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -31,7 +31,7 @@ use tokio::time::MissedTickBehavior;
 use self::jobs::{Cause, Jobs, Work};
 use self::wiring::{Wirer, Wiring};
 use super::catalog::Selection;
-use super::service_client;
+use super::{drops, service_client};
 use crate::common::error::Error;
 use crate::common::queue::settings::is_fifo;
 use crate::common::shared::Shared;
@@ -112,7 +112,7 @@ impl LeaderService for Reconciler {
                 })
                 .spawn(),
             );
-            let ((), ()) = join(reconcile, expiry::run(shared)).await;
+            let ((), (), ()) = join3(reconcile, expiry::run(shared), drops::run(shared)).await;
         })
     }
 

@@ -2,7 +2,7 @@
 
 use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Access, Client};
-use isthmus_model::{BindingDef, CommandError, Destination, Table, Value, binding};
+use isthmus_model::{Behaviour, BindingDef, CommandError, Destination, Table, Value, binding};
 use isthmus_notify::outbound::aws::FunctionArn;
 
 use super::actor::{Need, stored_subscriber};
@@ -89,8 +89,9 @@ pub(super) enum Plan {
     /// To the outbox, where each delivery is checked, tried again and dead-lettered by itself. If
     /// deliveries will fail, this says why.
     Outbox(Option<Error>),
-    /// Nowhere: the subscriber may not read the topic, and so gets no dead letters either.
-    Nowhere(Error),
+    /// To the outbox, which drops and counts every message: the subscriber may not read the topic, and
+    /// so gets no dead letters either.
+    Drop(Error),
 }
 
 pub(super) async fn plan(
@@ -100,7 +101,11 @@ pub(super) async fn plan(
     subscription: &Subscription,
 ) -> Result<Plan, Error> {
     match check_topic(shared, subscription).await {
-        Err(error) if error.is_of_sender() => return Ok(Plan::Nowhere(error)),
+        Err(error) if error.is_of_sender() => {
+            // An abandoned subscription of an upgraded installation must not start to fill the disk.
+            let keeps = shared.broker.settings().borrow().is_enabled(Behaviour::ClientDefaults);
+            return Ok(if keeps { Plan::Outbox(Some(error)) } else { Plan::Drop(error) });
+        }
         checked => checked?,
     }
     let mut is_plain = false;
@@ -134,16 +139,18 @@ pub(super) fn routes_alike(one: &Topic, other: &Topic) -> bool {
         && one.signature_version() == other.signature_version()
 }
 
-/// The binding of a subscription to `queue`.
+/// The binding of a subscription to `queue`. `drops` is set for [`Plan::Drop`].
 pub(super) fn binding(
     topic: &Topic,
     subscription: &Subscription,
     queue: &str,
     has_format_4: bool,
+    drops: bool,
 ) -> BindingDef {
     let (topic_arn, version) = (subscription.topic_arn(), topic.signature_version());
     let mark = match parse_uuid(subscription.id()) {
-        // In an outbox, the mark proves which topic a message is from.
+        // In an outbox, the mark proves which topic a message is from. Without that, it is dropped.
+        _ if drops => Mark::Raw,
         _ if queue.starts_with(QUEUE_PREFIX) => Mark::Topic(topic_arn),
         _ if subscription.is_raw() => Mark::Raw,
         Some(id) if has_format_4 => Mark::Subscription { topic_arn, seed: mix(id, queue), version },

@@ -148,7 +148,7 @@ impl Item for SubscriptionRow {
             DELIVERED => Some(status.delivered),
             FAILED_ATTEMPTS => Some(status.failed_attempts),
             DEAD_LETTERED => Some(status.dead_lettered),
-            DROPPED => Some(status.dropped),
+            DROPPED => Some(status.drops.total),
             _ => None,
         }
     }
@@ -179,7 +179,7 @@ impl Item for SubscriptionRow {
             delivered: status.delivered,
             failed_attempts: status.failed_attempts,
             dead_lettered: status.dead_lettered,
-            dropped: status.dropped,
+            dropped: status.drops.total,
             blocked: status.blocked.clone(),
             last_error: status.last_error.clone(),
             problem: status.problem().map(str::to_owned),

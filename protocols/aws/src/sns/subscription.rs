@@ -10,6 +10,7 @@ use isthmus_notify::DeliveryPolicy;
 use parking_lot::Mutex;
 
 use super::attributes::{self, Attributes, flag};
+use super::drops::Drops;
 use super::replay::{self, Period};
 use super::topic::Topic;
 use super::{QUEUE_PREFIX, invalid, new_id};
@@ -143,7 +144,8 @@ pub(super) struct Status {
     pub(super) delivered: u64,
     pub(super) failed_attempts: u64,
     pub(super) dead_lettered: u64,
-    pub(super) dropped: u64,
+    /// Includes those of earlier leaders.
+    pub(super) drops: Drops,
     /// Why the last attempt failed, until one succeeds.
     pub(super) last_error: Option<String>,
     /// Why no attempt can succeed at present.

@@ -1,5 +1,6 @@
 """SNS in front of three nodes whose leader is killed."""
 
+import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ from botocore.client import BaseClient
 from broker import Broker
 from cluster import Cluster
 from helpers import eventually
+from test_mqtt import api
 from wire import connect, refused
 
 from .objects import Queue, Topic, retries
@@ -67,6 +69,27 @@ def test_retries_go_on_under_the_next_leaders(cluster: Cluster, hook: Hook) -> N
     assert (
         len({request.json["SigningCertURL"].split("/")[-1] for request in hook.received.queue}) == 1
     )
+
+
+def test_the_next_leader_reports_dropped_messages(cluster: Cluster, hook: Hook) -> None:
+    def reported() -> list[tuple[str, str]]:
+        findings = api(cluster.leader(), "GET", "findings")[1]["findings"]
+        drops = [each for each in findings if each["kind"] == "sns_dropped"]
+        return [(each["severity"], each["reason"].split(" Last error")[0]) for each in drops]
+
+    topic = Topic(clients(cluster.leader())[0])
+    topic.hook(hook)
+    hook.answer = lambda _: 404
+    for _ in range(3):
+        topic.publish("a")
+    expected = [("urgent", "3 messages were dropped. Deliveries to 1 subscription are failing.")]
+    eventually(lambda: reported() == expected, 20)
+    # Drops are stored every second.
+    time.sleep(2)
+    cluster.transfer()
+    eventually(lambda: reported() == expected, 20)
+    topic.publish("a")
+    eventually(lambda: topic.status(cluster.leader())["dropped"] == 4)
 
 
 def test_a_fifo_topic_keeps_order_and_repeats_nothing(cluster: Cluster) -> None:

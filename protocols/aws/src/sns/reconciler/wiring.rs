@@ -18,7 +18,7 @@ use crate::sns::routing::{self, Plan, SUBSCRIPTION};
 use crate::sns::subscription::Subscription;
 use crate::sns::topic::Topic;
 use crate::sns::{
-    EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, fifo, mobile, own_queue, replay,
+    EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, drops, fifo, mobile, own_queue, replay,
 };
 
 /// What exists for a subscription or a FIFO topic.
@@ -130,6 +130,7 @@ impl Wirer<'_> {
             if subscription.ended_s.is_some() {
                 return self.drain(&topic, &subscription, wiring).await;
             }
+            drops::restore(self.shared, &subscription);
             self.wire_subscription(&topic, &subscription, wiring).await.inspect_err(|error| {
                 subscription.status.lock().blocked = Some(error.message.to_string());
             })?;
@@ -182,6 +183,7 @@ impl Wirer<'_> {
 
     async fn remove(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
         (wiring.task, wiring.replay) = (None, None);
+        drops::save_later(self.shared, key);
         replay::forget(self.shared, key).await?;
         wiring.bind(self.client, None).await?;
         if let Some(name) = wiring.queue.as_deref().map(Arc::<str>::from) {
@@ -237,6 +239,7 @@ impl Wirer<'_> {
         let local = routing::local_queue(self.shared, subscription);
         let (outbox, has_outbox) = (subscription.outbox(), wiring.queue.is_some());
         let plan = routing::plan(self.shared, self.client, topic, subscription).await?;
+        let drops = matches!(plan, Plan::Drop(_));
         let (queue, blocked) = match plan {
             // New messages of a FIFO topic must not overtake those in the outbox, or a replay.
             Plan::Direct
@@ -246,16 +249,16 @@ impl Wirer<'_> {
             }
             Plan::Direct => (local, None),
             Plan::Outbox(why) => (Some(&*outbox), why),
-            Plan::Nowhere(why) => (None, Some(why)),
+            Plan::Drop(why) => (Some(&*outbox), Some(why)),
         };
         let mut opened = Ok(());
         if has_outbox || queue == Some(&outbox) {
             opened = self.open_outbox(topic, subscription, wiring).await;
         }
         // Also without an outbox: a binding that is not allowed any more must go.
-        let wanted = queue
-            .filter(|_| !subscription.is_paused())
-            .map(|queue| routing::binding(topic, subscription, queue, self.format >= FORMAT_4));
+        let wanted = queue.filter(|_| !subscription.is_paused()).map(|queue| {
+            routing::binding(topic, subscription, queue, self.format >= FORMAT_4, drops)
+        });
         opened.and(wiring.bind(self.client, wanted).await)?;
         let mut status = subscription.status.lock();
         let blocked = blocked.map(|error| error.message.into_owned());

@@ -80,7 +80,9 @@ pub struct TopicFailures {
     /// Whether one of them cannot work at all, for example because its queue is gone.
     pub is_blocked: bool,
     pub failed_attempts: u64,
+    /// Recent drops, also under earlier leaders, and the time since the last one.
     pub dropped: u64,
+    pub since_drop: Option<std::time::Duration>,
 }
 
 /// A provider whose last request failed.

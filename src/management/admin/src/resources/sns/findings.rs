@@ -15,13 +15,16 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 /// A drop stays urgent this long even if other messages are delivered.
 const DROPPING: Duration = Duration::from_secs(120);
 
+const BLOCKED_ADVICE: &str = "Restore the endpoint or the subscriber's permissions, subscribe the \
+    endpoint again as another user, or delete the subscription.";
+
 /// Failures in a row that are the provider's fault rather than a message's.
 const PROVIDER_FAILURES_MIN: u64 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    /// Failed attempts, and dropped messages.
-    topics: HashMap<Name, [Increase; 2]>,
+    /// Failed attempts.
+    topics: HashMap<Name, Increase>,
     providers: HashMap<String, Increase>,
 }
 
@@ -31,12 +34,10 @@ impl Checks {
         let mut found = Vec::new();
         for topic in &deliveries.topics {
             let name: Name = (topic.vhost[..].into(), topic.name[..].into());
-            let [mut failed, mut dropped] = before.topics.remove(&name).unwrap_or_default();
+            let mut failed = before.topics.remove(&name).unwrap_or_default();
             let has_failed = failed.observe(topic.failed_attempts, MEMORY, now) > 0;
-            let lost = dropped.observe(topic.dropped, MEMORY, now);
-            let is_dropping = lost > 0 && (topic.failing > 0 || dropped.is_within(DROPPING, now));
-            found.extend(of_topic(topic, &name, has_failed, (lost, is_dropping)));
-            self.topics.insert(name, [failed, dropped]);
+            found.extend(of_topic(topic, &name, has_failed));
+            self.topics.insert(name, failed);
         }
         for provider in &deliveries.providers {
             let mut failed = before.providers.remove(&provider.name).unwrap_or_default();
@@ -48,12 +49,11 @@ impl Checks {
     }
 }
 
-fn of_topic(
-    topic: &TopicFailures,
-    name: &Name,
-    has_failed: bool,
-    (dropped, is_dropping): (u64, bool),
-) -> Option<Finding> {
+fn of_topic(topic: &TopicFailures, name: &Name, has_failed: bool) -> Option<Finding> {
+    let dropped = topic.dropped;
+    let is_dropping = topic.failing > 0 || topic.since_drop.is_some_and(|age| age < DROPPING);
+    let advice =
+        |otherwise: &'static str| if topic.is_blocked { BLOCKED_ADVICE } else { otherwise };
     let about = About::Topic(name.clone());
     let failing = match topic.failing {
         0 => "The latest deliveries succeeded.".to_owned(),
@@ -65,7 +65,7 @@ fn of_topic(
             about,
             format!("Topic {} dropped messages", topic.name),
             format!("{} dropped. {failing}", messages(dropped, "was", "were")),
-            "Check the endpoint, and give the subscription a dead-letter queue.",
+            advice("Check the endpoint, and give the subscription a dead-letter queue."),
         )
         .graded(Severity::Note, !is_dropping),
         0 if topic.failing > 0 && (has_failed || topic.is_blocked) => Finding::new(
@@ -73,7 +73,9 @@ fn of_topic(
             about,
             format!("Topic {} cannot deliver messages", topic.name),
             failing,
-            "Check the endpoint and the subscriber's permissions before the retries run out.",
+            advice(
+                "Check the endpoint and the subscriber's permissions before the retries run out.",
+            ),
         )
         .after(GRACE),
         0 => return None,
@@ -122,6 +124,7 @@ mod tests {
                 failing,
                 failed_attempts,
                 dropped,
+                since_drop: (dropped > 0).then(|| Duration::from_secs((minutes - 1) * 60)),
                 ..TopicFailures::default()
             }];
             let deliveries = SnsHealth { topics, ..SnsHealth::default() };
@@ -132,6 +135,6 @@ mod tests {
         assert_eq!(at(1, 1, 4, 1), Some((Kind::SnsDropped, Severity::Urgent)));
         assert_eq!(at(2, 0, 4, 1), Some((Kind::SnsDropped, Severity::Urgent)));
         assert_eq!(at(3, 0, 4, 1), Some((Kind::SnsDropped, Severity::Note)));
-        assert_eq!(at(20, 0, 4, 1), None);
+        assert_eq!(at(20, 0, 4, 0), None);
     }
 }
