@@ -5,6 +5,7 @@
 //! with the retry policy where this one stopped.
 
 mod firehose;
+mod lambda;
 mod queue;
 pub(super) mod replay;
 
@@ -569,7 +570,7 @@ impl Courier {
             let lambda =
                 options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
             let function = routing::function(&self.shared, &self.subscription).await?;
-            lambda.invoke(function, arn, envelope).await
+            self.invoke(lambda, function, envelope).await
         } else {
             let (as_json, vhost) = (*protocol == Protocol::EmailJson, &self.topic.key.vhost);
             if options.mobile.capture {

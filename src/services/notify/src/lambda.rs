@@ -59,7 +59,7 @@ pub struct Lambda {
 
 struct Client {
     service: Service,
-    endpoint: LambdaEndpoint,
+    endpoint: Arc<LambdaEndpoint>,
 }
 
 impl Lambda {
@@ -107,6 +107,11 @@ impl Lambda {
         self.of_function(function).is_ok_and(|client| client.endpoint.is_serial(function))
     }
 
+    /// The endpoint of `function`, if it has one.
+    pub fn endpoint(&self, function: FunctionArn<'_>) -> Option<Arc<LambdaEndpoint>> {
+        self.of_function(function).ok().map(|client| Arc::clone(&client.endpoint))
+    }
+
     fn client(&self, url: &str, region: &str, serves: Serves) -> Result<Arc<Client>, Error> {
         let settings = ServiceSettings {
             name: "lambda",
@@ -116,7 +121,7 @@ impl Lambda {
             response_bytes_max: RESPONSE_BYTES_MAX,
         };
         let service = Service::with_connector(&self.network, settings, self.connector.clone())?;
-        Ok(Arc::new(Client { service, endpoint: LambdaEndpoint::new(url, serves) }))
+        Ok(Arc::new(Client { service, endpoint: Arc::new(LambdaEndpoint::new(url, serves)) }))
     }
 
     fn of_region(&self, region: &str) -> Result<Arc<Client>, Error> {

@@ -110,3 +110,25 @@ def test_the_page_of_a_gateway_is_retried(tmp_path, page, status):
         responses.append(result)
         for sender in senders:
             wait_until_delivered(sender, before + 1)
+
+
+@pytest.mark.parametrize("kind", ["bridge", "subscription"])
+def test_a_gateway_is_recognised_after_a_restart(tmp_path, kind):
+    result = ("null", 200, {"x-amzn-RequestId": "1"})
+    responses, requests = [result], []
+    with (
+        serving(lambda request: requests.append(request.path) or responses[-1]) as url,
+        Broker(tmp_path / "data", {"aws.sns.lambda.endpoint": url}) as broker,
+    ):
+        broker.settings["listeners.aws"] = f"127.0.0.1:{broker.ports['aws']}"
+        sender = Bridge(broker, url) if kind == "bridge" else Subscription(broker, "work")
+        sender.send("a")
+        wait_until_delivered(sender, 1)
+        responses.append(("{}", 200))
+        broker.restart()
+        requests.clear()
+        sender.send("b")
+        eventually(lambda: len(requests) > 2, PATIENCE_S)
+        assert sender.delivered() == 0
+        responses.append(result)
+        eventually(sender.delivered, PATIENCE_S)

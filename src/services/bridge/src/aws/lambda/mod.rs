@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use isthmus_broker::FORMAT_6;
+use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_outbound::aws::{
     FunctionArn, Invocation, InvocationType, LambdaEndpoint, Outcome, Serves,
 };
@@ -75,7 +77,23 @@ impl LambdaDestination {
             FunctionArn::parse(&self.client.service.resource).expect("the definition is checked");
         let client = Arc::clone(&self.client);
         let send = move |head, body, wait| Arc::clone(&client).lambda(head, body, wait);
-        match self.endpoint.invoke(&Invocation { function, kind, event, timeout }, send).await? {
+        let (cx, endpoint) = (&self.client.cx, &self.endpoint);
+        let key = SettingKey::of_vhost(SettingKind::Progress, &cx.vhost, endpoint.record_name());
+        let is_stored = cx.shared.setting(&key).is_some();
+        if is_stored {
+            endpoint.expect_marked_results();
+        }
+        let outcome = endpoint.invoke(&Invocation { function, kind, event, timeout }, send).await?;
+        if !is_stored
+            && !cx.is_test
+            && endpoint.marks_results()
+            && cx.shared.broker.format().in_use >= FORMAT_6
+            && let Ok(operator) = cx.shared.broker.operator().await
+        {
+            // If this fails, the next invocation stores it.
+            operator.set(key, Some(Table::default())).await.ok();
+        }
+        match outcome {
             Outcome::Refused(response) => Err(Error::of_response(Api::Lambda, &response)),
             outcome => Ok(outcome),
         }

@@ -70,6 +70,7 @@ pub struct LambdaEndpoint {
     server: Mutex<Option<Server>>,
     /// Whether a successful response has had AWS's headers.
     marks_results: AtomicBool,
+    record_name: String,
     turn: Arc<Turn>,
 }
 
@@ -77,13 +78,36 @@ impl LambdaEndpoint {
     /// Endpoints with the same `url` share the emulator's concurrency limit.
     pub fn new(url: &str, serves: Serves) -> LambdaEndpoint {
         let (mut turns, url) = (lock(&TURNS), normalized(url));
+        let record_name = format!("lambda-headers/{url}");
         let turn = turns.get(&url).and_then(Weak::upgrade).unwrap_or_else(|| {
             let turn = Arc::default();
             turns.retain(|_, each| each.strong_count() > 0);
             turns.insert(url, Arc::downgrade(&turn));
             turn
         });
-        LambdaEndpoint { serves, server: Mutex::new(None), marks_results: false.into(), turn }
+        LambdaEndpoint {
+            serves,
+            server: Mutex::new(None),
+            marks_results: false.into(),
+            record_name,
+            turn,
+        }
+    }
+
+    /// Whether its results have AWS's headers, so that a success without them is a gateway's.
+    /// Callers store this, because the next process may start while the gateway is answering.
+    pub fn marks_results(&self) -> bool {
+        self.marks_results.load(Ordering::Relaxed)
+    }
+
+    /// Restores [`Self::marks_results`].
+    pub fn expect_marked_results(&self) {
+        self.marks_results.store(true, Ordering::Relaxed);
+    }
+
+    /// The name under which all callers store [`Self::marks_results`].
+    pub fn record_name(&self) -> &str {
+        &self.record_name
     }
 
     /// Whether invocations of `function` run one at a time.
@@ -177,8 +201,7 @@ impl LambdaEndpoint {
             return false;
         }
         let may_be_emulator = function.name == EMULATOR_NAME || self.is_serial(function);
-        is_page(response, may_be_emulator)
-            || !may_be_emulator && self.marks_results.load(Ordering::Relaxed)
+        is_page(response, may_be_emulator) || !may_be_emulator && self.marks_results()
     }
 
     fn server(&self, function: FunctionArn<'_>) -> Option<Server> {
