@@ -25,7 +25,7 @@ def create_by_import(broker):
     assert api(broker, "POST", "definitions", DOCUMENT)[0] == 204
 
 
-def leave_services(broker):
+def leave_services(broker, lists_owned=False):
     create(broker)
     for queue in "from", "to":
         api(broker, "PUT", f"queues/%2F/{queue}", {"durable": True})
@@ -36,7 +36,9 @@ def leave_services(broker):
     for path, body in ("shovel/%2F/b", SHOVEL), ("federation-upstream/%2F/u", upstream):
         assert ask(broker, "PUT", f"parameters/{path}", body, "ops:secret").status == 201
     eventually(lambda: bridge(broker)["state"] == "running")
+    owned = api(broker, "GET", "users/ops/owned")[1] if lists_owned else None
     api(broker, "DELETE", "users/ops")
+    return owned
 
 
 def bridge(broker):
@@ -75,6 +77,15 @@ def test_services_stay_stopped_until_they_are_taken_over(own_isthmus, recreate):
     assert (depth(broker, "from"), depth(broker, "to")) == (1, 0)
     api(broker, "PUT", "parameters/shovel/%2F/b", SHOVEL)
     eventually(lambda: depth(broker, "to") == 1)
+
+
+def test_the_services_that_stop_are_listed_and_reported(own_isthmus):
+    def kinds():
+        return {each["kind"] for each in api(own_isthmus, "GET", "findings")[1]["findings"]}
+
+    owned = {(each["kind"], each["name"]) for each in leave_services(own_isthmus, lists_owned=True)}
+    assert owned == {("bridge", "b"), ("federation-upstream", "u"), ("query", "q")}
+    eventually(lambda: "bridge_refused" in kinds(), 30)
 
 
 def test_the_marked_name_is_never_a_user(own_isthmus):

@@ -82,6 +82,17 @@ pub struct DeleteUsers {
     pub users: Vec<String>,
 }
 
+/// An object that acts with a user's permissions, and stops without them.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct OwnedObject {
+    /// For people to read, such as `bridge` or `SNS subscription`.
+    pub kind: String,
+    /// Empty if it belongs to no virtual host.
+    pub vhost: String,
+    /// For an SNS subscription, `TOPIC:ID`.
+    pub name: String,
+}
+
 #[derive(Serialize, JsonSchema)]
 pub struct HashedPassword {
     /// The value for `password_hash`.

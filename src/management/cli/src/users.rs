@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use isthmus_api::field;
-use isthmus_api::users::{PutUser, SetPermission, SetUserTags, User};
+use isthmus_api::users::{OwnedObject, PutUser, SetPermission, SetUserTags, User};
 
 use super::access::permission;
 use super::table::{printable, properties, table};
@@ -15,6 +15,9 @@ use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::{ApiError, password_from_file, password_from_terminal, segment};
 use crate::confirm::agrees;
+
+/// How many of a user's objects a warning lists.
+const OWNED_LISTED_MAX: usize = 20;
 
 const NEW_PASSWORD_VARIABLE: &str = "ISTHMUS_NEW_PASSWORD";
 
@@ -145,7 +148,7 @@ impl CreateArgs {
 
 #[derive(Debug, Args)]
 struct Confirmation {
-    /// Do not ask before removing the last administrator
+    /// Do not ask before removing the last administrator, or a user whose objects would stop
     #[arg(short, long)]
     yes: bool,
 }
@@ -199,6 +202,7 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
         Some(UsersCommand::Import(args)) => import(broker, args)?,
         Some(UsersCommand::Delete { name, confirmation }) => {
             confirmation.before_removing(broker, &find(broker, name)?)?;
+            confirmation.before_stopping(broker, name)?;
             broker.delete(&path(name))?;
             say(&format!("user {name} deleted"));
         }
@@ -292,6 +296,32 @@ fn summary(names: &[String], updated: usize) -> String {
 }
 
 impl Confirmation {
+    /// Lists what stops without the user `name`, and asks for confirmation on a terminal.
+    fn before_stopping(&self, broker: &Broker, name: &str) -> Result<(), ManageError> {
+        let owned: Vec<OwnedObject> = match broker.get(&format!("{}/owned", path(name))) {
+            // The user is unknown, or the broker is of an earlier release.
+            Err(ManageError::Api(ApiError::Refused { status: 404 | 405, .. })) => Vec::new(),
+            found => found?.body,
+        };
+        if owned.is_empty() {
+            return Ok(());
+        }
+        complain(&"warning: these objects of the user stop until another user takes them over:");
+        for OwnedObject { kind, vhost, name } in owned.iter().take(OWNED_LISTED_MAX) {
+            let place =
+                if vhost.is_empty() { String::new() } else { format!(" in vhost '{vhost}'") };
+            complain(&printable(&format!("  {kind} '{name}'{place}")));
+        }
+        if owned.len() > OWNED_LISTED_MAX {
+            complain(&format!("  and {} more", owned.len() - OWNED_LISTED_MAX));
+        }
+        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if self.yes || !is_interactive || agrees("Continue?") {
+            return Ok(());
+        }
+        Err(ManageError::Usage("cancelled; nothing was deleted".to_owned()))
+    }
+
     /// Requires confirmation if no administrator with a password is left without `users`.
     fn before_removing<'u>(
         &self,

@@ -64,7 +64,7 @@ pub use effects::{PolicyChange, effective_definition};
 pub use error::Error;
 pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
 pub use links::{FILE_USER, Links};
-pub use ownership::acts_as;
+pub use ownership::{acts_as, owned_by};
 pub use plan::Plan;
 pub use preview::preview;
 pub use unsupported::paused_kind;

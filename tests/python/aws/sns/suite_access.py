@@ -1,18 +1,23 @@
 """What subscribers may do, and what happens when they lose a right."""
 
 import json
+import subprocess
+from pathlib import Path
 
 import pika
 from botocore.client import BaseClient
 
-from broker import Broker
+from broker import Broker, binary
 from helpers import eventually
 from iam import allow, make_user, restrict
 from test_mqtt import api, permit
 from wire import connect, refused
 
-from .objects import Queue, Topic
+from .objects import Queue, Topic, sns_and_sqs
 from .servers import Hook
+
+# How often a message that waits for a subscriber is retried.
+HELD_S = 20
 
 
 def user(broker: Broker, name: str, **patterns: str) -> BaseClient:
@@ -78,9 +83,36 @@ def test_a_revocation_holds_for_the_next_publish_of_any_protocol(
     api(broker, "DELETE", f"users/{name}")
     topic.publish("nobody's")
     assert topic.status(broker)["problem"]
+    eventually(lambda: topic.status(broker)["waiting"] == 2)
+    assert queue.messages() == dead.messages() == []
     topic.subscribe(queue.arn)
     topic.publish("taken over")
-    assert (queue.messages(1), dead.messages()) == (["taken over"], [])
+    eventually(lambda: topic.status(broker)["waiting"] == 0, HELD_S + 10)
+    assert (sorted(queue.messages(3)), dead.messages()) == (["a", "nobody's", "taken over"], [])
+
+
+def test_without_client_defaults_messages_for_a_deleted_user_are_dropped_and_counted(
+    tmp_path: Path, name: str
+) -> None:
+    with Broker(tmp_path / "data") as broker:
+        sns, sqs = sns_and_sqs(broker)
+        topic, dead = Topic(sns), Queue(sqs)
+        queue = Topic(user(broker, name), topic.name).queue(sqs, RedrivePolicy=dead.as_redrive)
+        api(broker, "PUT", "behaviours/client-defaults", {"enabled": False})
+        bridge = {"src-queue": "in", "dest-queue": "out"}
+        api(broker, "PUT", "parameters/shovel/%2F/copy", {"value": bridge})
+        owned = api(broker, "GET", "users/guest/owned")[1]
+        assert owned == [{"kind": "bridge", "vhost": "/", "name": "copy"}]
+        url = f"http://127.0.0.1:{broker.ports['http']}"
+        warning = f"SNS subscription '{topic.name}:{topic.status(broker)['id']}'"
+        command = [binary(), "users", "--url", url, "delete", name]
+        deletion = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+        assert warning in deletion.stderr and "bridge" not in deletion.stderr
+        topic.publish("nobody's")
+        eventually(lambda: topic.status(broker)["dropped"] == 1)
+        topic.subscribe(queue.arn)
+        topic.publish("taken over")
+        assert (queue.messages(1), dead.messages()) == (["taken over"], [])
 
 
 def test_the_policy_of_a_queue_decides_each_delivery(

@@ -26,7 +26,7 @@ use isthmus_model::{
     SettingKey, SettingKind, Table, Value,
 };
 
-pub use self::owners::acts_as;
+pub use self::owners::{acts_as, owned_by};
 use crate::definitions::blocking;
 use crate::{Definitions, Error};
 

@@ -1,5 +1,7 @@
 //! Where settings store the user with whose permissions they act. Add each new kind here.
 
+use isthmus_api::users::OwnedObject;
+use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table, Value};
 
 use super::fields::{Replace, in_json, in_table};
@@ -24,6 +26,26 @@ const SOURCE_OWNER: &[&[&str]] =
 /// Whether a setting, such as a bridge, acts with the permissions of the internal user `user`.
 pub fn acts_as(key: &SettingKey, table: &Table, user: &str) -> bool {
     renamed(key, table, &|owner| (owner == user).then(String::new)).is_some()
+}
+
+/// The objects that stop if the internal user `user` is deleted.
+pub fn owned_by(settings: &Settings, user: &str) -> Vec<OwnedObject> {
+    let kinds = KINDS.into_iter().chain([SettingKind::Subscription]);
+    let all = kinds.flat_map(|kind| settings.of_kind(kind));
+    all.filter(|(key, table)| acts_as(key, table, user)).map(|(key, _)| describe(key)).collect()
+}
+
+fn describe(key: &SettingKey) -> OwnedObject {
+    let (component, name) = key.component_and_name().unwrap_or(("", &*key.name));
+    let kind = match (key.kind, component) {
+        (SettingKind::Subscription, _) => "SNS subscription",
+        (SettingKind::PlatformApplication, _) => "platform application events",
+        (SettingKind::DeliveryStream, _) => "delivery stream",
+        (SettingKind::Parameter, _) => "migration",
+        (_, BRIDGE_COMPONENT) => "bridge",
+        (_, other) => other,
+    };
+    OwnedObject { kind: kind.to_owned(), vhost: key.vhost.to_string(), name: name.to_owned() }
 }
 
 /// The setting with its owner renamed; `None` if nothing changes.

@@ -19,7 +19,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use isthmus_api::field;
-use isthmus_api::users::{DeleteUsers, HashedPassword, PutUser, SetUserTags, User};
+use isthmus_api::users::{DeleteUsers, HashedPassword, OwnedObject, PutUser, SetUserTags, User};
 use isthmus_definitions::objects::user;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, json as convert};
 use serde::Deserialize;
@@ -49,6 +49,7 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/users/{user}" administrator put "Create or replace a user; `if_absent=true` only creates, and `adopt=true` hands over what a deleted user of this name owned";
     put    "/api/users/{user}/tags" administrator put_tags "Replace the tags of a user, and keep the password";
     delete "/api/users/{user}" administrator delete "Delete a user";
+    get    "/api/users/{user}/owned" administrator list_owned "The bridges, SNS subscriptions and other objects that stop if a user is deleted";
     get    "/api/users/without-permissions" administrator list_without_permissions "Users without permissions in any virtual host";
     post   "/api/users/bulk-delete" administrator bulk_delete "Delete several users";
     post   "/api/access-checks" management access_checks::post "Check your own permissions, without changing anything";
@@ -157,6 +158,17 @@ async fn get(
     let settings = api.settings().await?;
     let table = settings.get(&SettingKey::global(SettingKind::User, &name));
     Ok(Json(user::show(&settings, &name, table.ok_or(ApiError::NotFound)?)))
+}
+
+async fn list_owned(
+    State(api): ApiState,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<OwnedObject>>, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let settings = api.settings().await?;
+    settings.get(&SettingKey::global(SettingKind::User, &name)).ok_or(ApiError::NotFound)?;
+    Ok(Json(spawn_blocking(move || isthmus_definitions::owned_by(&settings, &name)).await?))
 }
 
 #[derive(Debug, Deserialize)]

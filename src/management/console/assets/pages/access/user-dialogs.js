@@ -140,7 +140,8 @@ export async function deleteUser(name, then) {
   ask({
     title: `Delete user ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'User deleted.', then,
     content: [warning, el('p', {}, 'This closes the user’s connections, and deletes the user’s permissions, limits, access ',
-      'keys, IAM policies and the roles that act as this user. The user’s bridges, upstreams and queries stop. ',
+      'keys, IAM policies and the roles that act as this user. ',
+      'The user’s bridges, upstreams, queries, SNS subscriptions and Firehose sources stop. ',
       'Queues and persistent sessions are kept.')],
     requests: () => [{ method: 'DELETE', path: path`users/${name}` }],
   })
