@@ -108,6 +108,16 @@ def test_sqs_is_not_polled_while_the_destination_fails(near, far, sqs, name):
     near.wait(name, forwarded=6)
 
 
+def test_a_new_bridge_receives_one_sqs_message_until_it_makes_progress(near, far, sqs, name):
+    url = make_queue(sqs, name)
+    far.publish(name, numbers(20))
+    near.bridge(name, dest_exchange="amq.direct", dest_exchange_key=name, **from_sqs(url, ""))
+    wait_for_errors(near, name, 2)
+    assert (near.status(name)["in_flight"], far.count(name)) == (1, 19)
+    near.bind(name, "amq.direct", name)
+    near.wait(name, forwarded=20)
+
+
 def test_offset_headers_in_a_queue_leave_no_notes(near, far, name, source):
     far.declare(name, x_max_length=100)
     far.publish(name, numbers(20), headers={"x-stream-offset": 7})

@@ -31,11 +31,13 @@ impl Intake {
 impl Pump<'_> {
     /// Decides how the source starts.
     pub(super) fn begin_intake(&mut self) {
+        let source = self.cx.definition.source;
+        // A function that gives failed messages back gets full batches, as in an event source mapping.
+        let is_limited = source.limits_deliveries && self.source.lease_terms().is_none();
         let stats = self.cx.meter.lock();
+        let may_have_backlog = source.hides_unsettled || stats.backlog != Some(0);
         // A new process or leader does not know how the last connection ended.
-        let is_limited = self.cx.definition.source.limits_deliveries;
-        self.intake.starts_slowly =
-            stats.was_stuck.unwrap_or(is_limited && stats.backlog != Some(0));
+        self.intake.starts_slowly = stats.was_stuck.unwrap_or(is_limited && may_have_backlog);
     }
 
     /// Records for the next connection how this one ended.
