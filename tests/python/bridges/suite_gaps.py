@@ -90,6 +90,27 @@ def test_a_relative_start_holds_while_the_source_is_unreachable(far, name, tmp_p
         assert site.bodies(name, 1) == [b"1"]
 
 
+def test_a_bridge_resumes_after_it_was_pointed_at_other_streams(near, name):
+    def define(source, start="next"):
+        near.bridge(name, src_super_stream=source, dest_queue=f"out.{name}", src_start=start)
+        near.wait_open(name)
+
+    stream = Stream(near.aws_url, name, 1)
+    define(name)
+    stream.put([b"0"])
+    assert near.bodies(f"out.{name}", 1) == [b"0"]
+    for other in (f"{name}-eu", f"{name}-us"):
+        wrong = Stream(near.aws_url, other, 1)
+        define(other)
+        wrong.put([b"9"])
+        assert near.bodies(f"out.{name}", 1) == [b"9"]
+    stream.put([b"1"])
+    define(name)
+    assert near.bodies(f"out.{name}", 1) == [b"1"]
+    define(name, "first")
+    assert near.bodies(f"out.{name}", 2) == [b"0", b"1"]
+
+
 def expire(site, stream):
     policy = {"pattern": f"^{stream}$", "definition": {"max-age": "1s"}}
     site.api("PUT", f"operator-policies/%2F/{stream}", policy)

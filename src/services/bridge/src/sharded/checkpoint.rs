@@ -23,11 +23,14 @@ const FIELD: &str = "checkpoint";
 /// The oldest records of a stream are always about to expire. A new bridge has this long to read them.
 const START_GRACE_MS: u64 = 300_000;
 
+/// Earlier streams whose checkpoints are kept. Every write of the checkpoint includes them.
+const FORMER_MAX: usize = 4;
+
 /// The stored read position of each shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Checkpoint {
-    /// Names the stream and the configured start: a change of either starts over.
+    /// Names the stream and the configured start: a checkpoint applies only to both.
     pub(super) source: String,
     /// Whether the configuration file defines the bridge.
     pub(super) is_configured: bool,
@@ -46,6 +49,9 @@ pub(crate) struct Checkpoint {
     /// The other fields stay until this source has been listed, because its name may be a typo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) first_attempt: Option<FirstAttempt>,
+    /// The checkpoints in earlier streams, newest first, because a change of the stream may be a mistake.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) former: Vec<Checkpoint>,
 }
 
 /// When a bridge first tried to list a new source. A relative start counts from then.
@@ -81,7 +87,28 @@ fn source_of(input: &Input) -> String {
     }
 }
 
+/// The stream in a result of [`source_of`].
+fn stream_of(source: &str) -> Option<&str> {
+    source.split_once('\n').map(|(_, stream)| stream)
+}
+
 impl Checkpoint {
+    /// Separates the checkpoint for `source` from those in other streams. One with another start in
+    /// the same stream is discarded.
+    fn select(mut self, source: &str) -> (Option<Checkpoint>, Vec<Checkpoint>) {
+        let (mut selected, mut others) = (None, Vec::new());
+        let former = std::mem::take(&mut self.former);
+        for one in std::iter::once(self).chain(former) {
+            if one.source == source {
+                selected = Some(one);
+            } else if stream_of(&one.source).is_some_and(|it| Some(it) != stream_of(source)) {
+                others.push(Checkpoint { settled: Vec::new(), first_attempt: None, ..one });
+            }
+        }
+        others.truncate(FORMER_MAX);
+        (selected, others)
+    }
+
     fn read(table: &Table) -> Option<Checkpoint> {
         serde_json::from_str(table.get(FIELD)?.as_str()?).ok()
     }
@@ -124,8 +151,9 @@ impl Checkpoint {
         let stored = Checkpoint::stored(shared, key);
         let earlier_ms = stored.as_ref().and_then(|stored| stored.first_attempt_ms(&source));
         let began_ms = earlier_ms.unwrap_or(listed_ms);
+        let (stored, former) = stored.unwrap_or_default().select(&source);
         let new = Checkpoint { source, generation, ..Checkpoint::default() };
-        let mut checkpoint = match stored.filter(|stored| stored.source == new.source) {
+        let mut checkpoint = match stored {
             Some(stored) if stored.generation == generation => {
                 Checkpoint { first_attempt: None, ..stored }
             }
@@ -137,6 +165,9 @@ impl Checkpoint {
             }
             None => new.starting(input.sharded_start(), listing, began_ms, listed_ms),
         };
+        if shared.broker.format().in_use >= FORMAT_6 {
+            checkpoint.former = former;
+        }
         if let Some(retention) = listing.retention {
             let oldest_ms = retention.horizon_ms(began_ms) + START_GRACE_MS;
             let start_ms =
