@@ -61,6 +61,22 @@ def test_unreadable_csv_is_kept(sql, name):
     ], {"format": "csv"})
 
 
+def test_an_empty_csv_string_is_not_null(sql, name):
+    insert = Insert("result", {"s": "STRING", "n": "INT"}, "SELECT s, n FROM t WHERE s <> 'test'")
+    records = ["a,1", ",2", '"",', "test,4"]
+    _, results, _ = run(sql, name, records, insert, "s STRING NOT NULL, n INT", {"format": "csv"})
+    assert results == [{"s": "a", "n": 1}, {"s": "", "n": 2}, {"s": "", "n": None}]
+
+
+def test_a_date_without_separators_is_not_a_unix_time(sql, name):
+    bad = [{"ts": 20260131}, {"ts": 202601311230}, {"ts": 20260131123000}, {"d": 20260131}]
+    good = [{"ts": ms, "d": 20484} for ms in (20_000_000, -315_619_200_000, 253_402_300_799_000)]
+    insert = Insert("result", {"ts": "TIMESTAMP(3)", "d": "DATE"}, "SELECT ts, d FROM t")
+    _, results, rejected = run(sql, name, bad + good, insert, "ts TIMESTAMP(3), d DATE")
+    assert results == [{"ts": timestamp(it["ts"]), "d": "2026-01-31"} for it in good]
+    assert [json.loads(each["body"]) for each in rejected] == bad
+
+
 def test_a_failed_expression_rejects_only_its_row(sql, name):
     records = [{"n": n % 4, "ts": EPOCH_MS} for n in range(40)]
     insert = Insert("result", {"n": "INT"}, "SELECT 12 / n FROM t")

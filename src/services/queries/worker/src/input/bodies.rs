@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BinaryArray, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
@@ -54,7 +54,14 @@ impl Bodies {
             Format::Raw => return self.raw(records).map_err(|_| "the body is not UTF-8".into()),
         };
         match decoded {
-            Ok(Some(rows)) if rows.num_rows() == records.len() => Ok(rows.columns().to_vec()),
+            Ok(Some(rows)) if rows.num_rows() == records.len() => {
+                Ok(match (self.format, self.semantics) {
+                    (Format::Csv, Semantics::Flink) => {
+                        rows.columns().iter().map(with_empty_strings).collect()
+                    }
+                    _ => rows.columns().to_vec(),
+                })
+            }
             Ok(_) if self.format == Format::Json => Err(format!(
                 "the body is not one JSON object, or an array of up to {OBJECTS_MAX} objects"
             )),
@@ -110,6 +117,16 @@ impl Bodies {
         let strict = CastOptions { safe: false, ..CastOptions::default() };
         let kind = self.schema.field(0).data_type();
         self.used.iter().map(|_| cast_with_options(&bodies, kind, &strict)).collect()
+    }
+}
+
+/// Arrow reads every empty CSV field as NULL. In Flink, an empty `STRING` stays one.
+fn with_empty_strings(column: &ArrayRef) -> ArrayRef {
+    match column.as_string_opt::<i32>() {
+        Some(texts) if column.null_count() > 0 => {
+            Arc::new(StringArray::from_iter_values(texts.iter().map(Option::unwrap_or_default)))
+        }
+        _ => Arc::clone(column),
     }
 }
 

@@ -27,7 +27,7 @@ impl DecoderFactory for Decoders {
         Ok(match field.data_type() {
             DataType::Utf8 => Some(Box::new(JsonText)),
             DataType::Boolean => Some(Box::new(JsonBoolean)),
-            DataType::Timestamp(..) if self.0 == Semantics::Flink => {
+            DataType::Timestamp(..) | DataType::Date32 if self.0 == Semantics::Flink => {
                 Some(Box::new(JsonTimestamp(context.make_builtin_decoder(field, is_nullable)?)))
             }
             _ => None,
