@@ -1,6 +1,7 @@
 """For `make soak`: bad records and a slow link in front of a real MinIO."""
 
 import contextlib
+import json
 import select
 import socket
 import socketserver
@@ -66,16 +67,28 @@ def test_an_upload_at_100_kbit_per_second_needs_one_attempt(
     assert list(bucket.objects().values()) == [b"".join(records)]
 
 
-@SHAPES
-def test_cpu_per_bad_record(tmp_path: Path, minio: Minio, bucket: Bucket, growth: int) -> None:
+def partitioned(bucket: Bucket, **more: object) -> dict:
     query = {"MetadataExtractionQuery": "{n: .n}", "JsonParsingEngine": "JQ-1.6"}
-    destination = bucket.destination(
+    return bucket.destination(
         Prefix="data/!{partitionKeyFromQuery:n}/",
         ErrorOutputPrefix="errors/",
         DynamicPartitioningConfiguration={"Enabled": True},
         **processing(processor("MetadataExtraction", **query)),
-        **UNTIL_FLUSHED,
+        **more,
     )
+
+
+def test_invalid_keys_are_not_retried(tmp_path: Path, minio: Minio, bucket: Bucket) -> None:
+    keys = [". ", " ..", "a/. /b", "a//b", "x" * 300]
+    with Broker(tmp_path / "data", settings(minio.url)) as broker:
+        stream = DeliveryStream(client(broker), partitioned(bucket))
+        stream.put(*(json.dumps({"n": key}).encode() for key in [*keys, "ok"]))
+        stream.wait_for(broker, delivered=1, error_records=len(keys))
+
+
+@SHAPES
+def test_cpu_per_bad_record(tmp_path: Path, minio: Minio, bucket: Bucket, growth: int) -> None:
+    destination = partitioned(bucket, **UNTIL_FLUSHED)
     with Broker(tmp_path / "data", settings(minio.url)) as broker:
         assert_linear(
             broker, lambda: DeliveryStream(client(broker), destination), flush, b"{}", growth

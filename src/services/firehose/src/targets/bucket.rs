@@ -27,7 +27,8 @@ const ESCAPED: &AsciiSet =
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The errors of S3 and MinIO that concern the key.
-const INVALID_KEY: [&str; 2] = ["KeyTooLongError", "XMinioInvalidObjectName"];
+const INVALID_KEY: [&str; 4] =
+    ["InvalidURI", "KeyTooLongError", "XMinioInvalidObjectName", "XMinioInvalidResourceName"];
 
 /// Errors with status 400 or 403 that concern the link, the broker's credentials or throttling, not a
 /// partition.
