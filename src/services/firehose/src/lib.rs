@@ -27,6 +27,7 @@ mod sinks;
 mod targets;
 mod time_partitions;
 mod time_pattern;
+mod unix_time;
 
 pub use isthmus_notify as notify;
 pub use isthmus_outbound as outbound;

@@ -70,6 +70,8 @@ def test_uncertain_times_are_error_records(broker, server):
     table = Table(server, "a timestamptz, b timestamp, c date")
     numbers = [20484, 46053.5, 202601, "31012026", "202601311230", 253402300799, 20260131123000]
     numbers.append(int(time.strftime("%Y%m%d%H")))
+    # 9999-12-31 in milliseconds and microseconds, and .NET's ticks.
+    numbers += [253402300799000, 253402300799000000, 639054144000000000]
     zones = ["CET", "Europe/Berlin", "-5", "+1", "PM -0500"]
     records = [{column: it} for it in numbers for column in "abc"]
     records += [{"b": f"Jan 31 2026 11:30:00 {zone}"} for zone in zones]
@@ -86,6 +88,8 @@ def test_uncertain_times_are_error_records(broker, server):
         ("", b"1767261600", TEN),
         ("CSV", TEN.encode(), TEN),
         ("CSV TIMEFORMAT 'epochmillisecs'", b"1500", "1970-01-01 00:00:01.5"),
+        ("CSV TIMEFORMAT 'epochmillisecs'", b"253402300799000", "9999-12-31 23:59:59"),
+        ("CSV TIMEFORMAT 'epochsecs'", b"-62135596800", "0001-01-01 00:00:00"),
         ("JSON 'auto' TIMEFORMAT 'epochsecs'", b'{"a": 20260101}', "1970-08-23 11:48:21"),
     ],
 )

@@ -68,12 +68,16 @@ def test_every_type_arrives(convert, bucket):
 
 def test_dates_are_not_mistaken_for_unix_times(convert, bucket):
     good = {"20260131": "2026-01-31", 1769817600: "2026-01-31", "9999-12-31": "9999-12-31"}
+    good |= {-315619200000: "1960-01-01", -315619200: "1960-01-01", -62135596800: "0001-01-01"}
+    good |= {32503680000: "3000-01-01", 253402214400000: "9999-12-31"}
     records = [json.dumps({"day": it, "time": it}).encode() for it in good]
     bad = [b'{"day": 20484}', b'{"day": "202601311230"}', b'{"time": 20260131123000}']
+    # 1968, 1972 and 1975 in milliseconds, and 1975 in microseconds.
+    bad += [b'{"time": %d}' % it for it in (-63158400000, 63072000000, 157766400000, 157766400000000)]
     query = convert({"day": "date", "time": "timestamp"}, {"OpenXJsonSerDe": {}}, {}, *records, *bad)
     rows = query("SELECT day::text, time::text FROM read_parquet(?)")
     assert rows == [(day, f"{day} 00:00:00") for day in good.values()]
-    assert set(errors(bucket, 3, "errors/format-conversion-failed/")) == set(bad)
+    assert set(errors(bucket, len(bad), "errors/format-conversion-failed/")) == set(bad)
 
 
 def test_the_options_of_hive_and_of_the_writer(convert):

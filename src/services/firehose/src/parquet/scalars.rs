@@ -7,6 +7,7 @@ use jiff::civil::{Date, date};
 use jiff::fmt::strtime;
 
 use super::schema::Scalar;
+use crate::unix_time;
 
 pub(super) const NANOSECONDS_PER_DAY: i128 = 86_400_000_000_000;
 
@@ -96,12 +97,10 @@ fn scaled(text: &str, scale: u8) -> Option<(i128, bool)> {
     ))
 }
 
-/// Nanoseconds since 1970. A [`Timestamp`] cannot hold the common end date 9999-12-31.
+/// Nanoseconds since 1970.
 fn timestamp(text: &str, formats: &[String]) -> Option<i128> {
-    let epoch = |scale| {
-        let range = Timestamp::MIN.as_nanosecond()..=Timestamp::MAX.as_nanosecond();
-        scaled(text, scale).map(|(it, _)| it).filter(|it| range.contains(it))
-    };
+    let epoch =
+        |scale| scaled(text, scale).map(|(it, _)| it).filter(|it| unix_time::civil(*it).is_some());
     let formatted = |format: &str| {
         let time = strtime::parse(format, text).ok()?;
         let local = time.to_datetime().ok()?.duration_since(date(1970, 1, 1).at(0, 0, 0, 0));
@@ -111,16 +110,17 @@ fn timestamp(text: &str, formats: &[String]) -> Option<i128> {
     if !formats.is_empty() {
         return formats.iter().find_map(|it| if it == MILLIS { epoch(6) } else { formatted(it) });
     }
-    let is_whole = text.bytes().all(|byte| byte.is_ascii_digit());
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     // As a Unix time, a date without separators would be in 1970, or centuries ahead.
-    if is_whole && matches!(text.len(), 8 | 12 | 14) && text[..8].parse::<Date>().is_ok() {
+    if is_digits(text) && matches!(text.len(), 8 | 12 | 14) && text[..8].parse::<Date>().is_ok() {
         return formatted("%Y%m%d");
     }
-    // As in the OpenX deserializer, a whole number of 13 digits or more counts milliseconds.
-    let is_ms = is_whole && text.len() >= 13;
+    // As in the OpenX deserializer, a whole number of 13 characters or more counts milliseconds.
+    let is_ms = is_digits(text.strip_prefix('-').unwrap_or(text)) && text.len() >= 13;
     let defaults =
         ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.fZ", "%Y-%m-%d"];
     epoch(if is_ms { 6 } else { 9 })
+        .filter(|it| unix_time::is_plausible(*it))
         .or_else(|| text.parse().ok().map(Timestamp::as_nanosecond))
         .or_else(|| defaults.into_iter().find_map(formatted))
 }

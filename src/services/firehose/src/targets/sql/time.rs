@@ -1,10 +1,10 @@
 //! Values for time columns that PostgreSQL would refuse or misread.
 
 use jiff::Timestamp;
-use jiff::civil::Date;
+use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime;
 
-const NANOS: i128 = 1_000_000_000;
+use crate::unix_time::{NANOS, civil};
 
 /// Times with an offset beside ISO 8601: those of Ruby, web server logs, RFC 2822 and Git.
 const OFFSET_FORMATS: [&str; 6] = [
@@ -45,37 +45,34 @@ impl TimeColumn {
     /// What is wrong with a value that might be stored as another time.
     pub(super) fn normalize(self, text: String) -> Result<String, &'static str> {
         let time = match billionths(&text) {
-            Some(billionths) => self.unix_time(&text, billionths)?,
-            None if self.ignores_offset => with_offset(text.trim())?,
+            Some(billionths) => self.unix_time(&text, billionths)?.map(|time| format!("{time}Z")),
+            None if self.ignores_offset => with_offset(text.trim())?.map(|time| time.to_string()),
             None => None,
         };
-        Ok(time.map_or(text, |time| time.to_string()))
+        Ok(time.unwrap_or(text))
     }
 
     /// `None` leaves the number to PostgreSQL.
-    fn unix_time(self, text: &str, billionths: i128) -> Result<Option<Timestamp>, &'static str> {
+    fn unix_time(self, text: &str, billionths: i128) -> Result<Option<DateTime>, &'static str> {
         let digits = (billionths / NANOS).unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
         let per_second = match (self.unit, digits) {
             (Some(Unit::Seconds), _) => 1,
             (None, 9..=10) if !is_compact_hour(text, Timestamp::now()) => 1,
             (Some(Unit::Milliseconds), _) | (None, 13) => 1_000,
+            (None, 16) => 1_000_000,
+            (None, 19) => NANOS,
             (None, _) if billionths == 0 => 1,
             (None, _) if text.len() == 8 && text.parse::<Date>().is_ok() => return Ok(None),
-            // It could count days, seconds or milliseconds, or be a date without separators.
-            (None, ..=12) => {
+            // It could be days, a date without separators, or a time in either of two units.
+            (None, _) => {
                 return Err(
                     "is a number with an ambiguous unit; send ISO 8601, or add TIMEFORMAT \
                             'epochsecs' or 'epochmillisecs' to CopyOptions",
                 );
             }
-            (None, 15..=16) => 1_000_000,
-            (None, 18..=19) => NANOS,
-            // 14 and 17 digits are more likely a date and time without separators.
-            (None, _) => return Ok(None),
         };
-        let nanos = billionths / per_second;
-        let seconds = i64::try_from(nanos / NANOS).ok();
-        Ok(seconds.and_then(|seconds| Timestamp::new(seconds, (nanos % NANOS) as i32).ok()))
+        let time = civil(billionths / per_second).filter(|time| time.year() > 0);
+        time.map(Some).ok_or("is not in the years 1 to 9999; check TIMEFORMAT in CopyOptions")
     }
 }
 
