@@ -20,6 +20,7 @@ use crate::targets::sql::column::Column;
 use crate::targets::sql::options::{LoadOptions, Mapping};
 use crate::targets::sql::rows::tokens;
 use crate::targets::sql::time::TimeColumn;
+use crate::targets::sql::triggers::Triggers;
 use crate::{Destination, Plan, QueuedRecord, Record, TableSchema};
 
 const COLUMNS: &str = r#"[
@@ -61,6 +62,7 @@ pub fn parse(bytes: &[u8]) {
 /// Random bytes are rarely options, so `data` is also read in each format.
 fn load_rows(setting: &str, data: &[u8]) {
     let time = Some(TimeColumn { unit: None, ignores_offset: true });
+    let triggers = Triggers { exist: data.len().is_multiple_of(2), may_route: false };
     let kinds = [("a", false, false), ("b", false, true), ("c", true, false), ("d", true, true)];
     let columns = kinds.map(|(name, is_array, is_json)| Column {
         name: name.into(),
@@ -74,7 +76,7 @@ fn load_rows(setting: &str, data: &[u8]) {
         for mapping in [Mapping::Standard, Mapping::Legacy] {
             let options = tokens(options).and_then(|it| LoadOptions::of(&it, Some(mapping)));
             let Ok(options) = options else { continue };
-            let writer = Writer::new(&["t".into()], &options, columns.to_vec());
+            let writer = Writer::new(&["t".into()], &options, columns.to_vec(), triggers);
             writer.statement(&Vec::from_iter(writer.prepare(0, data)));
         }
     }

@@ -162,6 +162,41 @@ def test_the_last_record_of_a_key_wins(broker, server):
     assert table.rows("id, a, b") == [(0, 398, 1), (1, None, 7), (2, 3, 7)]
 
 
+def add_trigger(table, event, body, on="t"):
+    table.run(
+        f"CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {body} END';"
+        f"CREATE TRIGGER f BEFORE {event} ON {on} FOR EACH ROW EXECUTE FUNCTION f()"
+    )
+
+
+@pytest.mark.parametrize("kind", ["table", "partition", "view"])
+def test_triggers_see_every_upsert(broker, server, kind):
+    columns = "id int PRIMARY KEY, version int, updates int DEFAULT 0"
+    table = Table(server, columns)
+    if kind == "partition":
+        table.run(f"DROP TABLE t; CREATE TABLE t ({columns}) PARTITION BY LIST (id)")
+        table.run("CREATE TABLE base PARTITION OF t DEFAULT")
+    elif kind == "view":
+        table.run("ALTER TABLE t RENAME TO base; CREATE VIEW t AS SELECT * FROM base")
+    body = "IF NEW.version < OLD.version THEN RETURN NULL; END IF; "
+    body += "NEW.updates = OLD.updates + 1; RETURN NEW;"
+    add_trigger(table, "UPDATE", body, "t" if kind == "table" else "base")
+    stream = table.stream(broker, "JSON 'auto' ON CONFLICT (id) DO UPDATE")
+    stream.put(*encoded(*({"id": n, "version": it} for it in (2, 1, 3, 5, 4) for n in range(3))))
+    stream.wait_for(broker, delivered=15, failed_attempts=0)
+    assert table.rows() == [(n, 5, 2) for n in range(3)]
+
+
+def test_rows_that_a_trigger_routes_are_not_skipped(broker, server):
+    table = Table(server, "n int")
+    table.run("CREATE TABLE child () INHERITS (t)")
+    add_trigger(table, "INSERT", "INSERT INTO child VALUES (NEW.*); RETURN NULL;")
+    stream = table.stream(broker, "JSON 'auto' ON CONFLICT DO NOTHING")
+    stream.put(*encoded({"n": 1}, {"n": 2}))
+    stream.wait_for(broker, delivered=2, skipped=0)
+    assert table.rows() == [(1,), (2,)]
+
+
 @pytest.mark.parametrize("clause", ["", "ON CONFLICT DO NOTHING", "ON CONFLICT (n) DO UPDATE"])
 def test_identity_columns_keep_given_values(broker, server, clause):
     table = Table(server, "id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int UNIQUE, a int")

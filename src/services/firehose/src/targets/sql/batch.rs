@@ -10,12 +10,14 @@ use super::command::{copy_into, identifier, identifiers};
 use super::options::{Conflict, LoadOptions, Mapping};
 use super::rows::{literal, write_text};
 use super::table::{Row, Table};
+use super::triggers::Triggers;
 
 /// Turns records into statements for one table.
 pub(crate) struct Writer {
     name: Vec<String>,
     options: LoadOptions,
     table: Table,
+    triggers: Triggers,
 }
 
 /// A valid record.
@@ -43,9 +45,14 @@ pub(crate) enum Statement {
 }
 
 impl Writer {
-    pub(crate) fn new(name: &[String], options: &LoadOptions, columns: Vec<Column>) -> Writer {
+    pub(crate) fn new(
+        name: &[String],
+        options: &LoadOptions,
+        columns: Vec<Column>,
+        triggers: Triggers,
+    ) -> Writer {
         let table = Table::new(&options.format, columns);
-        Writer { name: name.to_vec(), options: options.clone(), table }
+        Writer { name: name.to_vec(), options: options.clone(), table, triggers }
     }
 
     pub(crate) fn prepare(&self, index: usize, data: &[u8]) -> Result<Prepared, String> {
@@ -116,10 +123,9 @@ impl Writer {
         sql
     }
 
-    /// A row updates only the columns that it has, so each run with the same columns is a command.
     fn upsert(&self, key: &[String], rows: &[&Row]) -> String {
-        let rows = self.without_overwritten(key, rows);
-        let commands = rows.chunk_by(|a, b| a.keys().eq(b.keys())).map(|rows| {
+        let runs = self.upsert_runs(key, rows);
+        let commands = runs.iter().map(|rows| {
             let used = BTreeSet::from_iter(rows[0].keys().copied());
             let updated = used.iter().copied().filter(|at| !self.table.columns[*at].is_identity);
             let mut names = self.names(updated);
@@ -134,20 +140,53 @@ impl Writer {
         Vec::from_iter(commands).join(";")
     }
 
-    /// Drops each row that a later one with the same key and columns replaces. A command cannot
-    /// update a row twice; where equal keys are spelled differently it fails, and is split.
-    fn without_overwritten<'r>(&self, key: &[String], rows: &[&'r Row]) -> Vec<&'r Row> {
-        let index = |name: &String| self.table.columns.iter().position(|it| it.name == *name);
-        let (key, mut seen) = (Vec::from_iter(key.iter().map(index)), HashSet::new());
+    /// A row's values for the key columns. A null or generated key equals no other.
+    fn key_of<'r>(key: &[Option<usize>], row: &'r Row) -> Option<Vec<&'r str>> {
+        key.iter().map(|at| row.get(at.as_ref()?)?.as_deref()).collect()
+    }
+
+    /// Drops each row that a later one with the same key and columns replaces. Each update of a row
+    /// in one transaction is slower than the last.
+    fn without_overwritten<'r>(key: &[Option<usize>], rows: &[&'r Row]) -> Vec<&'r Row> {
+        let mut seen = HashSet::new();
         let mut kept = Vec::from_iter(rows.iter().rev().copied().filter(|row| {
             let row: &'r Row = row;
-            let values: Option<Vec<&str>> =
-                key.iter().map(|at| row.get(at.as_ref()?)?.as_deref()).collect();
-            // A null or generated key equals no other.
-            values.is_none_or(|values| seen.insert((values, Vec::from_iter(row.keys()))))
+            Writer::key_of(key, row)
+                .is_none_or(|values| seen.insert((values, Vec::from_iter(row.keys()))))
         }));
         kept.reverse();
         kept
+    }
+
+    /// The rows of each command. A row updates only the columns that it has, and a command cannot
+    /// update a row twice. Where equal keys are spelled differently it fails, and is split.
+    fn upsert_runs<'r>(&self, key: &[String], rows: &[&'r Row]) -> Vec<Vec<&'r Row>> {
+        let index = |name: &String| self.table.columns.iter().position(|it| it.name == *name);
+        let key = Vec::from_iter(key.iter().map(index));
+        let rows = if self.triggers.exist {
+            rows.to_vec()
+        } else {
+            Writer::without_overwritten(&key, rows)
+        };
+        let (mut runs, mut seen) = (Vec::<Vec<&Row>>::new(), HashSet::new());
+        for row in rows {
+            let values = Writer::key_of(&key, row);
+            let is_new = values.as_ref().is_none_or(|values| !seen.contains(values));
+            match runs.last_mut() {
+                Some(run) if is_new && run[0].keys().eq(row.keys()) => run.push(row),
+                _ => {
+                    runs.push(vec![row]);
+                    seen.clear();
+                }
+            }
+            seen.extend(values);
+        }
+        runs
+    }
+
+    /// Whether the rows that a statement does not count are duplicates.
+    pub(super) fn counts_duplicates(&self) -> bool {
+        !self.triggers.may_route && self.options.conflict.as_ref().is_some_and(|it| !it.updates)
     }
 }
 

@@ -13,6 +13,7 @@ mod redshift;
 pub(crate) mod rows;
 mod table;
 pub(crate) mod time;
+pub(crate) mod triggers;
 
 use std::fmt;
 use std::sync::Arc;

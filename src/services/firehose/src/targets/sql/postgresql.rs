@@ -19,6 +19,7 @@ use super::offsets::Offsets;
 use super::options::{LoadOptions, Mapping};
 use super::rows::RowFormat;
 use super::time::TimeColumn;
+use super::triggers::Triggers;
 use super::{Database, blame};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
@@ -234,7 +235,12 @@ impl Load<'_> {
             Ok(columns) => columns,
             Err(problem) => return Ok(Err(problem)),
         };
-        let writer = Writer::new(&self.database.command.table, self.options, loaded);
+        let table = &self.database.command.table;
+        let triggers = match self.options.conflict {
+            Some(_) => Triggers::of(self.client, table).await?,
+            None => Triggers::default(),
+        };
+        let writer = Writer::new(table, self.options, loaded, triggers);
         let (writer, lock) = (Arc::new(writer), Id::default().derive(self.stream, []).0 as i64);
         let mut begin = format!("{BEGIN}; SELECT pg_advisory_xact_lock({lock})");
         if self.options.mapping == Mapping::Standard {
@@ -354,7 +360,7 @@ impl Load<'_> {
         ignored: &mut usize,
     ) -> Result<Isolation, Error> {
         let mut search = Isolation::new(records.len(), has_loaded);
-        let ignores = self.options.conflict.as_ref().is_some_and(|conflict| !conflict.updates);
+        let ignores = writer.counts_duplicates();
         while let Some(range) = search.next_range() {
             let (writer, all, part) = (Arc::clone(writer), Arc::clone(records), range.clone());
             let statement = blocking(move || writer.statement(&all[part])).await;
