@@ -48,7 +48,7 @@ pub(crate) async fn write_unprocessed(delivery: &mut Delivery<'_>, mut errors: V
     for errors in Vec::from_iter(by_object) {
         if !delivery.queues_errors {
             let id = delivery.id(errors[0].reason.error_type, errors.iter().map(|it| it.origin));
-            let records = errors.iter().map(|error| error.to_queued(&delivery.plan)).collect();
+            let records = to_queued(delivery, errors);
             let object = object(delivery, id, place(&errors[0]).1, records).await;
             if upload(delivery, &object).await {
                 continue;
@@ -81,10 +81,9 @@ pub(crate) async fn upload(delivery: &mut Delivery<'_>, object: &Object) -> bool
 
 async fn append(delivery: &Delivery<'_>, queue: &dyn ErrorQueue, errors: &[ErrorRecord]) {
     for errors in runs(errors, usize::MAX, APPEND_BYTES_MAX, ErrorRecord::weight) {
-        let with_id = |it: &ErrorRecord| (id_of(delivery, it.origin), it.to_queued(&delivery.plan));
-        let records = Vec::from_iter(errors.iter().map(with_id));
+        let records = to_queued(delivery, errors);
         let encoded =
-            blocking(move || Vec::from_iter(records.iter().map(|(id, it)| it.encode(*id)))).await;
+            blocking(move || Vec::from_iter(records.iter().map(QueuedRecord::encode))).await;
         let mut retries = delivery.endless_retries();
         while let Err(why) = queue.append(&encoded).await {
             retries.pause(&why, PAUSE_MAX).await;
@@ -92,19 +91,32 @@ async fn append(delivery: &Delivery<'_>, queue: &dyn ErrorQueue, errors: &[Error
     }
 }
 
+fn to_queued(delivery: &Delivery<'_>, errors: &[ErrorRecord]) -> Vec<QueuedRecord> {
+    errors.iter().map(|it| it.to_queued(&delivery.plan, id_of(delivery, it.origin))).collect()
+}
+
+/// A redriven record that fails again keeps its id, so that a replay still finds it.
 fn id_of(delivery: &Delivery<'_>, origin: Origin) -> u128 {
-    delivery.numbering.derive("error", [origin]).0
+    let queued = delivery.plan.queued_at(origin).filter(|_| origin.subsequence == 0);
+    queued.map_or_else(|| delivery.numbering.derive("error", [origin]).0, |queued| queued.id)
 }
 
 fn is_queued(delivery: &Delivery<'_>, origin: Origin) -> bool {
-    let queue = delivery.plan.error_queue.as_ref().filter(|_| delivery.plan.is_repeat);
+    let plan = &delivery.plan;
+    let queue = plan.error_queue.as_ref().filter(|_| plan.is_repeat || plan.is_rewound);
     queue.is_some_and(|queue| queue.contains(id_of(delivery, origin)))
 }
 
-/// Removes the items that an earlier run of the plan has queued, since a redrive would duplicate
-/// them. Not where a repeat must keep its object keys or request ids, which depend on all items.
+/// Removes the items that are in the error queue, since a redrive would duplicate them.
 pub(crate) fn skip_queued(delivery: &mut Delivery<'_>, items: &mut Vec<Item>) {
-    if !matches!(delivery.settings.target, Target::S3(_) | Target::HttpEndpoint(_)) {
+    let skips = match &delivery.settings.target {
+        // A repeat must keep its object keys or request ids, which depend on all items.
+        Target::S3(_) | Target::HttpEndpoint(_) => false,
+        // An upsert adds no duplicate, and needs its records in order.
+        Target::Database(database) => !database.upserts(),
+        Target::Search(_) | Target::Splunk(_) => true,
+    };
+    if skips {
         let count = items.len();
         items.retain(|item| !is_queued(delivery, item.origin));
         delivery.outcome.error_records += (count - items.len()) as u64;

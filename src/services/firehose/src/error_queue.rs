@@ -17,7 +17,7 @@ pub trait ErrorQueue: Send + Sync {
     /// Whether it had records when the delivery began, apart from those of a redrive.
     fn has_backlog(&self) -> bool;
 
-    /// Whether an earlier run of the plan has stored the record with this [id](QueuedRecord::id_of).
+    /// Whether a repeat, replay or reload finds the record with this [id](QueuedRecord::id_of).
     fn contains(&self, id: u128) -> bool;
 
     /// Durably stores all of these encoded records, or none.
@@ -27,6 +27,9 @@ pub trait ErrorQueue: Send + Sync {
 /// A record in the error queue. It is stored as a 128-bit id, a line of JSON, and its data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct QueuedRecord {
+    /// See [`QueuedRecord::id_of`].
+    #[serde(skip)]
+    pub(crate) id: u128,
     /// Why it was not delivered.
     pub failure: Failure,
     pub(crate) stage: Stage,
@@ -46,15 +49,15 @@ pub struct QueuedRecord {
 }
 
 impl QueuedRecord {
-    pub(crate) fn encode(&self, id: u128) -> Vec<u8> {
-        let mut out = id.to_be_bytes().to_vec();
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = self.id.to_be_bytes().to_vec();
         serde_json::to_writer(&mut out, self).expect("writing to memory does not fail");
         out.push(b'\n');
         out.extend_from_slice(&self.data);
         out
     }
 
-    /// The id of an encoded record. A repeated plan gives a record the same id.
+    /// The id of an encoded record. Repeats, replays and redrives give a record the same id.
     pub fn id_of(encoded: &[u8]) -> Option<u128> {
         encoded.first_chunk().copied().map(u128::from_be_bytes)
     }
@@ -68,7 +71,8 @@ impl QueuedRecord {
         let mut parts = rest.splitn(2, |byte| *byte == b'\n');
         let head = serde_json::from_slice(parts.next().unwrap_or_default())
             .map_err(|why| Invalid::of("a record in the error queue is unreadable", why))?;
-        Ok(QueuedRecord { data: encoded.slice_ref(parts.next().unwrap_or_default()), ..head })
+        let id = QueuedRecord::id_of(encoded).unwrap_or_default();
+        Ok(QueuedRecord { id, data: encoded.slice_ref(parts.next().unwrap_or_default()), ..head })
     }
 
     /// When it arrived in the source, in Unix milliseconds.

@@ -80,11 +80,12 @@ impl ErrorRecord {
         self.data.len() / 3 * 4 + self.reason.message.len() + 256
     }
 
-    pub(crate) fn to_queued(&self, plan: &Plan) -> QueuedRecord {
+    pub(crate) fn to_queued(&self, plan: &Plan, id: u128) -> QueuedRecord {
         let Reason { error_type, code, ref message, attempts, ended_ms } = *self.reason;
         let (error_type, code, message) = (error_type.into(), code.into(), message.clone());
         let (origin, sequence_number) = (plan.identity(self.origin), plan.in_source(self.origin).1);
         QueuedRecord {
+            id,
             failure: Failure { error_type, code, message, attempts, ended_ms },
             stage: self.stage.max(plan.stage_at(self.origin)),
             origin,

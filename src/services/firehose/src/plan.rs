@@ -42,8 +42,10 @@ pub struct Plan {
     pub queued: Vec<QueuedRecord>,
     /// `None` while some nodes cannot read it; the error prefix is then retried without a limit.
     pub error_queue: Option<Arc<dyn ErrorQueue>>,
-    /// Whether some of its records may be in the error queue already.
+    /// Whether an earlier run may have delivered some of its records, or queued them as errors.
     pub is_repeat: bool,
+    /// Whether it belongs to a replay or reload, so that the error queue may have its records.
+    pub is_rewound: bool,
     /// Called when the delivery begins a step.
     pub on_step: Option<Arc<dyn Fn(Step) + Send + Sync>>,
 }

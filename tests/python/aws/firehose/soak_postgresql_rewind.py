@@ -194,6 +194,24 @@ def test_a_reload_skips_the_sub_records_that_were_kept(broker, table):
     wait_for_rows(table, range(6))
 
 
+@pytest.mark.parametrize("fails_again", [False, True])
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_a_replay_leaves_bad_records_to_the_redrive(broker, table, fails_again, is_fixed):
+    stream, fix = table.stream(broker), "ALTER TABLE t DROP CONSTRAINT IF EXISTS positive"
+    stream.put(*numbered(range(-2, 3)))
+    settled(broker, stream, 2, delivered=3)
+    if fails_again:
+        Operator(broker).cli("delivery-streams", "redrive", stream.name)
+        settled(broker, stream, 2, redriven=2)
+    table.run(f"TRUNCATE t; {fix * is_fixed}")
+    Operator(broker).cli("delivery-streams", "replay", stream.name, "--from", "first")
+    settled(broker, stream, 2, delivered=6)
+    table.run(fix)
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 0, delivered=8)
+    wait_for_rows(table, range(-2, 3))
+
+
 def test_a_lost_redrive_is_reported(broker, table):
     stream = table.stream(broker)
     stream.put(*numbered([-1, -2, 0]))

@@ -32,7 +32,7 @@ pub(in crate::firehose) struct Rewind {
     lacks_positions: bool,
     /// Whether a position can be in the middle of a record.
     has_sub_records: bool,
-    /// Where the last reload ends, by the id of each shard's stream.
+    /// Where the last replay or reload ends, by the id of each shard's stream.
     reload_ends: BTreeMap<u64, Offset>,
 }
 
@@ -82,13 +82,13 @@ impl Rewind {
         self.epoch.unwrap_or(0)
     }
 
-    /// Whether a reload has yet to pass `offset`.
-    pub(super) fn reloads(&self, stream: QueueId, offset: Offset) -> bool {
+    /// Whether a replay or reload has yet to pass `offset`.
+    pub(super) fn rereads(&self, stream: QueueId, offset: Offset) -> bool {
         self.reload_ends.get(&stream.0).is_some_and(|end| offset < *end)
     }
 
-    /// Notes where the `shards` are before a reload.
-    pub(super) fn begin_reload(&mut self, shards: &[ShardState]) {
+    /// Notes where the `shards` are before a replay or reload.
+    pub(super) fn begin_rereading(&mut self, shards: &[ShardState]) {
         let earlier = std::mem::take(&mut self.reload_ends);
         let end = |it: &ShardState| it.position().max(earlier.get(&it.id.0).copied().unwrap_or(0));
         self.reload_ends = shards.iter().map(|shard| (shard.id.0, end(shard))).collect();
@@ -110,7 +110,6 @@ impl Rewind {
     pub(super) fn start_epoch(&mut self, now_ms: u64) {
         self.epoch = Some(now_ms.max(self.epoch().saturating_add(1)));
         self.replay.clear();
-        self.reload_ends.clear();
     }
 
     /// Notes the `positions` of `target` after it has loaded `ranges`.

@@ -101,6 +101,7 @@ struct Delivery {
     records: Vec<Record>,
     error_queue: Option<Arc<dyn ErrorQueue>>,
     is_repeat: bool,
+    is_rewound: bool,
 }
 
 impl Worker {
@@ -219,13 +220,13 @@ impl Worker {
         let mut wait = if is_full { SLEEP_MAX } else { self.time_until_due(&backlog) };
         self.source_offsets = shards.iter().map(|it| (it.number, it.position())).collect();
         let rewind = self.rewind();
+        let is_rewound =
+            shards.iter().any(|it| it.lag() > 0 && rewind.rereads(it.id, it.position()));
         let input = match (&pending, &pending_redrive) {
             (Some(_), _) => Some(Input::Source),
             (_, Some(_)) => Some(Input::ErrorQueue),
-            // A reload skips the records that are in the error queue, so they must stay there.
-            _ if shards.iter().any(|it| it.lag() > 0 && rewind.reloads(it.id, it.position())) => {
-                Some(Input::Source)
-            }
+            // A replay or reload skips the records in the error queue, so a redrive must wait.
+            _ if is_rewound && (!is_full || !sealed.is_empty()) => Some(Input::Source),
             _ if sealed.is_empty() => wait.is_zero().then_some(Input::Source),
             _ if wait.is_zero() && self.input == Input::ErrorQueue => Some(Input::Source),
             _ => Some(Input::ErrorQueue),
@@ -336,7 +337,7 @@ impl Worker {
     ) -> Result<Duration, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
         let (mut plan, destination) = self.prepare(shards, pending.clone())?;
-        let mut is_repeat = pending.is_some();
+        let is_repeat = pending.is_some();
         let is_new = pending.is_none_or(|pending| pending.id != plan.id);
         if plan.ranges.is_empty() {
             // The children have records, and the last ones of their parent are not committed yet.
@@ -384,15 +385,24 @@ impl Worker {
             self.store_plan(Some(plan.clone())).await?;
         }
         let (ranges, version) = (plan.ranges.clone(), stream.def.version);
-        // A reload must not add its bad records to the error queue a second time.
+        // A replay or reload must not add its bad records to the error queue a second time.
         let rewind = self.rewind();
-        if ranges.iter().any(|range| rewind.reloads(range.id(), range.first)) {
+        let is_rewound = ranges.iter().any(|range| rewind.rereads(range.id(), range.first));
+        if is_rewound {
             self.errors_before_plan.clear();
-            is_repeat = true;
         }
-        let (count, error_queue) = (records.len() as u64, self.error_writer(is_repeat).await?);
-        let delivery =
-            Delivery { plan, histories, destination, version, records, error_queue, is_repeat };
+        let (count, error_queue) =
+            (records.len() as u64, self.error_writer(is_repeat || is_rewound).await?);
+        let delivery = Delivery {
+            plan,
+            histories,
+            destination,
+            version,
+            records,
+            error_queue,
+            is_repeat,
+            is_rewound,
+        };
         let target = delivery.destination.target();
         let outcome = self.send(delivery, reservation).await?;
         if let Some(Outcome { database: Some(state), records_deaggregated, .. }) = &outcome {
@@ -491,7 +501,16 @@ impl Worker {
     /// during its redrive or has become available through an upgrade.
     async fn send(
         &mut self,
-        Delivery { plan, histories, destination, version, records, error_queue, is_repeat }: Delivery,
+        Delivery {
+            plan,
+            histories,
+            destination,
+            version,
+            records,
+            error_queue,
+            is_repeat,
+            is_rewound,
+        }: Delivery,
         mut reservation: Reservation<'_>,
     ) -> Result<Option<Outcome>, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
@@ -519,6 +538,7 @@ impl Worker {
             queued: Vec::new(),
             error_queue,
             is_repeat,
+            is_rewound,
             on_step: Some(Arc::new(move |step| activity.report.lock().step = Some(step))),
         };
         let is_redrive = self.input == Input::ErrorQueue;

@@ -9,7 +9,7 @@ use isthmus_broker::FORMAT_5;
 use isthmus_firehose::{self as sinks, ErrorQueue};
 use tokio::time::Instant;
 
-use super::{SLEEP_MAX, Worker, report_failure};
+use super::{Input, SLEEP_MAX, Worker, report_failure};
 use crate::common::error::Error;
 use crate::firehose::delivery::backlog::ShardState;
 use crate::firehose::delivery::error_queue::{self, ErrorStreams, FULL, Writer};
@@ -54,7 +54,7 @@ impl Worker {
     /// The error queue for the next delivery.
     pub(super) async fn error_writer(
         &mut self,
-        is_repeat: bool,
+        may_be_queued: bool,
     ) -> Result<Option<Arc<dyn ErrorQueue>>, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
         if shared.broker.format().in_use < FORMAT_5 {
@@ -63,9 +63,12 @@ impl Worker {
         let errors = self.look_at_errors().await?;
         self.may_have_errors = true;
         let mut stored = HashSet::new();
-        if is_repeat {
+        if may_be_queued {
+            // A redrive must not find its own records.
+            let sealed = errors.sealed.clone().filter(|_| self.input == Input::Source);
+            let searched = ErrorStreams { sealed, open: errors.open.clone() };
             let client = service_client(&shared.broker, &stream.key.vhost).await?;
-            stored = errors.ids_after(&client, &self.errors_before_plan).await?;
+            stored = searched.ids_after(&client, &self.errors_before_plan).await?;
         } else {
             self.errors_before_plan = errors.all().map(|it| (it.id, it.next)).collect();
         }

@@ -67,6 +67,7 @@ impl Worker {
         });
         let offsets = Vec::from_iter(offsets);
         self.store_plan(None).await?;
+        self.edit_progress(|progress| progress.rewind.begin_rereading(shards)).await?;
         self.store_offsets(offsets).await?;
         let now_ms = self.shared.env.now_ms();
         self.edit_progress(|progress| {
@@ -119,7 +120,7 @@ impl Worker {
         self.checks.missing_since = None;
         if !reload.offsets.is_empty() {
             self.store_plan(None).await?;
-            self.edit_progress(|progress| progress.rewind.begin_reload(&shards)).await?;
+            self.edit_progress(|progress| progress.rewind.begin_rereading(&shards)).await?;
             self.store_offsets(reload.offsets).await?;
         }
         self.edit_progress(|progress| drop(progress.rewind.roll_back((target, found), &shards)))

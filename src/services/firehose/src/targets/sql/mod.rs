@@ -52,6 +52,10 @@ impl fmt::Display for Database {
 }
 
 impl Database {
+    pub(crate) fn upserts(&self) -> bool {
+        matches!(&self.engine, Engine::PostgreSql(options) if options.upserts())
+    }
+
     /// See [`LoadOptions::of`] for `mapping`.
     pub(crate) fn read(
         config: &Value,
