@@ -53,7 +53,9 @@ pub(super) struct Report {
     pub(super) replaced_identity: Option<String>,
     pub(super) last_rollback_ms: Option<u64>,
     pub(super) lost_replay_ms: Option<u64>,
+    pub(super) lost_redrive_ms: Option<u64>,
     pub(super) positions_missing_ms: Option<u64>,
+    pub(super) table_replaced_ms: Option<u64>,
 }
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
@@ -75,7 +77,9 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             replaced_identity,
             last_rollback_ms,
             lost_replay_ms,
+            lost_redrive_ms,
             positions_missing_ms,
+            table_replaced_ms,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
         let buffering = stream.destination.buffering();
@@ -112,7 +116,9 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 replaced_identity,
                 last_rollback_at: last_rollback_ms,
                 lost_replay_from: lost_replay_ms,
+                lost_redrive_from: lost_redrive_ms,
                 positions_missing_at: positions_missing_ms,
+                table_replaced_at: table_replaced_ms,
             }),
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,

@@ -114,8 +114,12 @@ pub struct DatabaseStatus {
     pub last_rollback_at: Option<u64>,
     /// The beginning of a replay that this rollback has undone. The next replay clears it.
     pub lost_replay_from: Option<u64>,
+    /// When the oldest redriven record arrived that was lost and not reloaded. A replay clears it.
+    pub lost_redrive_from: Option<u64>,
     /// When this leader last found no positions in the offsets table. A replay clears it.
     pub positions_missing_at: Option<u64>,
+    /// When this leader last found a new table with the old positions. A replay clears it.
+    pub table_replaced_at: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -213,7 +217,7 @@ pub struct DeliveryCounts {
     /// Records that PostgreSQL lost after committing them, and that are received again.
     #[serde(default)]
     pub reloaded: u64,
-    /// Records that PostgreSQL lost after committing them, and that the broker no longer has.
+    /// Records that PostgreSQL lost after committing them, and that the broker cannot reload.
     #[serde(default)]
     pub unrecoverable: u64,
 }

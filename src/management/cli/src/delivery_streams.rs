@@ -361,7 +361,9 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
         show_field("reloaded records", &stream.counts.reloaded);
         show_field("last rollback", &time(database.last_rollback_at));
         show_field("lost replay from", &time(database.lost_replay_from));
+        show_field("lost redrive from", &time(database.lost_redrive_from));
         show_field("positions missing", &time(database.positions_missing_at));
+        show_field("table replaced", &time(database.table_replaced_at));
     }
     show_field("failed attempts", &stream.counts.failed_attempts);
     show_field("last delivery", &time(stream.last_delivery_at));

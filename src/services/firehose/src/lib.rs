@@ -37,7 +37,7 @@ pub use self::error_queue::{ErrorQueue, QueuedRecord};
 pub use self::error_records::Failure;
 pub use self::parquet::TableSchema;
 pub use self::plan::{Outcome, Plan, Record, Source, Step};
-pub use self::positions::{Checkpoint, DatabaseState, Position, Positions};
+pub use self::positions::{Checkpoint, DatabaseState, Position, Positions, Redriven, TableIds};
 pub use self::settings::Buffering;
 pub use self::sinks::{Options, S3Options, Sinks};
 

@@ -1,5 +1,6 @@
 //! The input and the result of a delivery.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,6 +119,8 @@ pub struct Outcome {
     pub records_skipped: u64,
     /// What a PostgreSQL destination has now. If it is behind, the delivery is incomplete.
     pub database: Option<crate::DatabaseState>,
+    /// What a redrive has loaded into PostgreSQL, by the shard of the source.
+    pub redriven: BTreeMap<u32, crate::Redriven>,
     /// Records that a processor dropped.
     pub records_dropped: u64,
     /// Records that deaggregation added to those of the plan.

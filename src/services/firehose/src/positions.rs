@@ -50,6 +50,35 @@ impl Position {
 /// By shard number.
 pub type Positions = BTreeMap<u32, Position>;
 
+/// The records from one shard of the source that a redrive has loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Redriven {
+    /// Their number.
+    pub count: u64,
+    /// Their lowest offset in the source.
+    pub first: u64,
+    /// When the oldest arrived there.
+    pub first_ms: u64,
+}
+
+impl Redriven {
+    /// Adds these records to those of `shard`.
+    pub fn add_to(self, shards: &mut BTreeMap<u32, Redriven>, shard: u32) {
+        let sum = shards.entry(shard).or_insert(Redriven { count: 0, ..self });
+        sum.count += self.count;
+        (sum.first, sum.first_ms) = (sum.first.min(self.first), sum.first_ms.min(self.first_ms));
+    }
+}
+
+/// PostgreSQL's object ids, which change when a table is dropped and created again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableIds {
+    /// That of the destination table.
+    pub destination: u32,
+    /// That of the offsets table.
+    pub offsets: u32,
+}
+
 /// What a database should have before a delivery.
 #[derive(Clone, Debug, Default)]
 pub struct Checkpoint {
@@ -72,6 +101,8 @@ pub struct DatabaseState {
     pub positions: Positions,
     /// Whether it lacks records that it has confirmed. A delivery stops at that.
     pub is_behind: bool,
+    /// `None` for a view, or without an offsets table.
+    pub tables: Option<TableIds>,
     /// The zone in which it reads times without one, unless that is UTC or was chosen explicitly.
     pub time_zone: Option<String>,
     /// An identity column whose values an inherited legacy mapping has replaced in this delivery.

@@ -144,6 +144,7 @@ def test_deliveries_wait_for_a_restore(broker, server, table, tmp_path):
     run("pg_restore", "--section=data", "--section=post-data", dump)
     settled(broker, stream, 0, delivered=16, reloaded=5)
     wait_for_rows(table, range(11))
+    assert stream.status(broker)["database"]["table_replaced_at"] is None
 
 
 @pytest.mark.parametrize("kept", [5, 15])
@@ -223,7 +224,52 @@ def test_a_lost_redrive_is_reported(broker, table):
     table.restore()
     stream.put(*numbered([1]))
     settled(broker, stream, 0, delivered=4, lost=2, unrecoverable=2, reloaded=0)
-    assert finding(broker, stream)["severity"] == "urgent"
+    found = finding(broker, stream)
+    assert found["severity"] == "urgent"
+    table.run("TRUNCATE t")
+    replay(broker, stream, found["reason"].partition("--from ")[2], 4)
+    wait_for_rows(table, range(-2, 2))
+
+
+@pytest.mark.parametrize("cause", ["constraint", "outage"])
+def test_a_redrive_that_a_reload_covers_is_not_lost(broker, table, cause):
+    stream = table.stream(broker)
+    update(stream, RetryOptions={"DurationInSeconds": 0})
+    load(broker, stream, [0])
+    table.back_up()
+    table.run({"constraint": "ALTER TABLE t ADD CONSTRAINT small CHECK (n < 1)",
+               "outage": "ALTER TABLE t RENAME TO away"}[cause])
+    stream.put(*numbered([1, 2]))
+    settled(broker, stream, 2, delivered=1)
+    table.run("ALTER TABLE IF EXISTS away RENAME TO t; ALTER TABLE t DROP CONSTRAINT IF EXISTS small")
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 0, delivered=3)
+    table.restore()
+    stream.put(*numbered([3]))
+    settled(broker, stream, 0, delivered=6, reloaded=2, lost=0)
+    wait_for_rows(table, range(4))
+    assert finding(broker, stream)["severity"] == "warning"
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_replaced_table_is_reported(broker, table, is_idle):
+    def replaced_at():
+        return stream.status(broker)["database"]["table_replaced_at"]
+
+    stream, replace = table.stream(broker), "DROP TABLE t; CREATE TABLE t (n int)"
+    load(broker, stream, [0])
+    table.run("ALTER TABLE t ALTER n TYPE bigint")
+    load(broker, stream, [1])
+    assert replaced_at() is None
+    table.run(replace)
+    if not is_idle:
+        load(broker, stream, [2])
+    assert "table was replaced" in finding(broker, stream)["reason"]
+    table.run(replace)
+    count = 2 if is_idle else 3
+    replay(broker, stream, "first", count)
+    wait_for_rows(table, range(count))
+    assert replaced_at() is None
 
 
 def test_a_reload_does_not_repeat_records_that_were_redriven_after_an_outage(broker, table):

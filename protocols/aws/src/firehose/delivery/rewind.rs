@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_firehose::{Checkpoint, Position, Positions};
+use isthmus_firehose::{Checkpoint, Position, Positions, Redriven, TableIds};
 use isthmus_model::QueueId;
 use isthmus_model::stream::Offset;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,10 @@ pub(in crate::firehose) struct Rewind {
     has_sub_records: bool,
     /// Where the last replay or reload ends, by the id of each shard's stream.
     reload_ends: BTreeMap<u64, Offset>,
+    /// Where the records of each redrive in `loaded` came from, by the number of their shard.
+    redrives: BTreeMap<u32, BTreeMap<u32, Redriven>>,
+    /// As last seen since the last replay.
+    pub(super) tables: Option<TableIds>,
 }
 
 /// The part of a shard that the database has confirmed.
@@ -59,12 +63,14 @@ struct Replayed {
 pub(super) struct Reload {
     pub(super) offsets: Vec<(Arc<str>, Option<Offset>)>,
     pub(super) records: u64,
-    /// The records that the source no longer has.
+    /// The records that the source no longer has, and redriven ones that the reload does not cover.
     pub(super) lost: u64,
     /// Whether it has no positions, so that nobody knows which rows it has.
     pub(super) lacks_positions: bool,
     /// When the first record of a replay arrived that the database has lost.
     pub(super) lost_replay_ms: Option<u64>,
+    /// When the first redriven record among the `lost` ones arrived in the source.
+    pub(super) lost_redrive_ms: Option<u64>,
 }
 
 impl Rewind {
@@ -110,6 +116,26 @@ impl Rewind {
     pub(super) fn start_epoch(&mut self, now_ms: u64) {
         self.epoch = Some(now_ms.max(self.epoch().saturating_add(1)));
         self.replay.clear();
+        // A replay is how a new table gets its rows.
+        self.tables = None;
+    }
+
+    /// Whether the table of `target` was replaced while its positions stayed.
+    pub(super) fn is_table_replaced(&self, target: &str, found: TableIds) -> bool {
+        target == self.target
+            && self.tables.is_some_and(|it| {
+                it.offsets == found.offsets && it.destination != found.destination
+            })
+    }
+
+    /// Notes the records of a redrive that was [confirmed](Rewind::confirm) with `ranges`.
+    pub(super) fn confirm_redrive(&mut self, ranges: &[Range], records: &BTreeMap<u32, Redriven>) {
+        for range in ranges {
+            let origins = self.redrives.entry(range.shard).or_default();
+            for (shard, records) in records {
+                records.add_to(origins, *shard);
+            }
+        }
     }
 
     /// Notes the `positions` of `target` after it has loaded `ranges`.
@@ -137,12 +163,25 @@ impl Rewind {
             }
             self.loaded.insert(range.shard, Loaded { last, ..loaded });
         }
+        // After an outage, a redrive advances the positions of the source too.
+        for (shard, loaded) in
+            self.loaded.iter_mut().filter(|(_, it)| is_current(QueueId(it.queue)))
+        {
+            let known = loaded.last;
+            let is_ahead = |it: &&Position| {
+                it.epoch == known.epoch
+                    && it.offset > known.offset
+                    && it.arrived_ms >= known.arrived_ms
+            };
+            loaded.last = positions.get(shard).filter(is_ahead).copied().unwrap_or(known);
+        }
         let former = self.loaded.iter().filter(|(_, it)| !is_current(QueueId(it.queue)));
         let mut former = Vec::from_iter(former.map(|(shard, it)| (it.last.arrived_ms, *shard)));
         former.sort_unstable();
         for (_, shard) in former.iter().rev().skip(FORMER_SHARDS_MAX) {
             self.loaded.remove(shard);
         }
+        self.redrives.retain(|shard, _| self.loaded.contains_key(shard));
     }
 
     /// Goes back to the positions that were `found` in `target`.
@@ -172,6 +211,8 @@ impl Rewind {
             self.epoch = Some(found_epoch);
         }
         let (has_sub_records, next_epoch) = (self.has_sub_records, self.epoch());
+        // The first missing offset of each shard, and how many records each redrive lacks.
+        let (mut gaps, mut lost_redrives) = (BTreeMap::new(), Vec::new());
         self.loaded.retain(|number, loaded| {
             let found = found.get(number);
             if !loaded.last.is_after(found) {
@@ -192,7 +233,11 @@ impl Rewind {
                 }
                 None => {}
             }
+            gaps.insert(*number, missing);
             match by_id.get(&loaded.queue) {
+                None if self.redrives.contains_key(number) => {
+                    lost_redrives.push((*number, end.saturating_sub(missing)));
+                }
                 None => reload.lost += end.saturating_sub(missing),
                 Some(shard) => {
                     reload.lost += shard.first.min(end).saturating_sub(missing);
@@ -209,7 +254,32 @@ impl Rewind {
             loaded.last = found.copied().unwrap_or_default();
             found.is_some()
         });
+        for (number, lacked) in lost_redrives {
+            self.count_lost_redrive(number, lacked, &gaps, &mut reload);
+        }
         reload
+    }
+
+    /// Counts those of the `lacked` records of a redrive that come before the `gaps` in their shards.
+    /// The others are reloaded or counted with these gaps. It errs towards too many.
+    fn count_lost_redrive(
+        &self,
+        number: u32,
+        lacked: u64,
+        gaps: &BTreeMap<u32, Offset>,
+        reload: &mut Reload,
+    ) {
+        let mut lost = 0_u64;
+        for (shard, records) in self.redrives.get(&number).into_iter().flatten() {
+            let offsets = gaps.get(shard).map_or(u64::MAX, |gap| gap.saturating_sub(records.first));
+            if offsets > 0 && lacked > 0 {
+                lost +=
+                    if self.has_sub_records { records.count } else { records.count.min(offsets) };
+                reload.lost_redrive_ms =
+                    reload.lost_redrive_ms.into_iter().chain([records.first_ms]).min();
+            }
+        }
+        reload.lost += lost.min(lacked);
     }
 }
 

@@ -405,8 +405,10 @@ impl Worker {
         };
         let target = delivery.destination.target();
         let outcome = self.send(delivery, reservation).await?;
-        if let Some(Outcome { database: Some(state), records_deaggregated, .. }) = &outcome {
-            self.note_time_zone(state);
+        if let Some(Outcome { database: Some(state), records_deaggregated, redriven, .. }) =
+            &outcome
+        {
+            self.note_database(&target, state).await?;
             self.stream
                 .activity
                 .report
@@ -417,7 +419,8 @@ impl Worker {
                 return self.reload(&target, &state.positions).await.map(|()| Duration::ZERO);
             }
             let has_sub_records = *records_deaggregated > 0;
-            self.store_positions(&target, &ranges, &state.positions, has_sub_records).await?;
+            self.store_positions(&target, &ranges, &state.positions, redriven, has_sub_records)
+                .await?;
         }
         match outcome {
             Some(outcome) => self.complete(&ranges, count, outcome).await.map(|()| Duration::ZERO),

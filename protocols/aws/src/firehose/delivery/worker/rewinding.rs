@@ -3,14 +3,14 @@
 //! Both remove the plan, move the offsets, and only then store that they are done. So the next leader
 //! can repeat them, and no earlier plan moves the offsets past the records again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_firehose::{DatabaseState, Positions};
+use isthmus_firehose::{DatabaseState, Positions, Redriven};
 use tokio::time::{Instant, timeout};
 
-use super::{SLEEP_MAX, Worker};
+use super::{Input, SLEEP_MAX, Worker};
 use crate::common::error::Error;
 use crate::firehose::delivery::backlog::ShardState;
 use crate::firehose::delivery::plan::{Plan, Progress, Range};
@@ -81,11 +81,32 @@ impl Worker {
         tracing::info!(vhost, name, "Firehose replay started");
         let mut report = self.stream.activity.report.lock();
         (report.positions_missing_ms, report.lost_replay_ms) = (None, None);
+        (report.table_replaced_ms, report.lost_redrive_ms) = (None, None);
         Ok(true)
     }
 
-    pub(super) fn note_time_zone(&self, state: &DatabaseState) {
+    /// Reports the time zone of the database `target`, and a table that has replaced the loaded one.
+    pub(super) async fn note_database(
+        &self,
+        target: &str,
+        state: &DatabaseState,
+    ) -> Result<(), Error> {
         self.stream.activity.report.lock().time_zone.clone_from(&state.time_zone);
+        let rewind = self.rewind();
+        let Some(tables) = state.tables.filter(|it| Some(*it) != rewind.tables) else {
+            return Ok(());
+        };
+        if rewind.is_table_replaced(target, tables) {
+            let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
+            tracing::warn!(
+                vhost,
+                name,
+                "the PostgreSQL table was replaced; nothing is reloaded, so replay the delivery \
+                 stream if rows are missing"
+            );
+            self.stream.activity.report.lock().table_replaced_ms = Some(self.shared.env.now_ms());
+        }
+        self.edit_progress(|progress| progress.rewind.tables = Some(tables)).await
     }
 
     /// Stores what the database `target` has confirmed.
@@ -94,6 +115,7 @@ impl Worker {
         target: &str,
         ranges: &[Range],
         positions: &Positions,
+        redriven: &BTreeMap<u32, Redriven>,
         has_sub_records: bool,
     ) -> Result<(), Error> {
         self.checks = DatabaseChecks::new();
@@ -102,6 +124,9 @@ impl Worker {
         self.edit_progress(|Progress { rewind, .. }| {
             rewind
                 .confirm((target, positions), ranges, has_sub_records, |id| current.contains(&id));
+            if self.input == Input::ErrorQueue {
+                rewind.confirm_redrive(ranges, redriven);
+            }
         })
         .await
     }
@@ -149,6 +174,8 @@ impl Worker {
             let mut report = self.stream.activity.report.lock();
             report.last_rollback_ms = Some(self.shared.env.now_ms());
             report.lost_replay_ms = reload.lost_replay_ms;
+            report.lost_redrive_ms =
+                report.lost_redrive_ms.into_iter().chain(reload.lost_redrive_ms).min();
             report.counts.reloaded += reloaded;
             report.counts.unrecoverable += lost;
             report.counts.received += lost;
@@ -176,7 +203,7 @@ impl Worker {
             self.checks = DatabaseChecks::after(pause.min(SLEEP_MAX));
             return Ok(Duration::ZERO);
         };
-        self.note_time_zone(&state);
+        self.note_database(&destination.target(), &state).await?;
         let missing_since = self.checks.missing_since.filter(|_| state.is_behind);
         self.checks =
             DatabaseChecks { missing_since, ..DatabaseChecks::after(pause.min(CHECK_PAUSES.1)) };

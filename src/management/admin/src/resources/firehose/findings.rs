@@ -45,7 +45,7 @@ impl Checks {
             let [mut errors, mut lost] = before.remove(&one.full_name()).unwrap_or_default();
             let expired = one.counts.lost.saturating_sub(one.counts.unrecoverable);
             found.extend(overtaken(one, lost.observe(expired, MEMORY, now)));
-            found.extend(rollback(one, now_ms).or_else(|| missing_positions(one, now_ms)));
+            found.extend(rollback(one, now_ms).or_else(|| unknown_rows(one, now_ms)));
             found.extend(time_zone(one).into_iter().chain(replaced_identity(one)));
             found.extend(backlog(one).into_iter().chain(secret(one)));
             // The pause after a restore has its own finding.
@@ -131,8 +131,8 @@ fn secret(of: &DeliveryReading) -> Option<Finding> {
 
 fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
     let database = of.database.as_ref()?;
-    let at_ms =
-        database.last_rollback_at.filter(|at| Some(*at) >= database.positions_missing_at)?;
+    let unknown_at = database.positions_missing_at.max(database.table_replaced_at);
+    let at_ms = database.last_rollback_at.filter(|at| Some(*at) >= unknown_at)?;
     (now_ms.saturating_sub(at_ms) < ROLLBACK_MEMORY_MS).then(|| {
         let (reloaded, lost) = (of.counts.reloaded, of.counts.unrecoverable);
         let replay = database.lost_replay_from.map(|from| {
@@ -142,30 +142,48 @@ fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
                 replay_command(of, &time_text(from))
             )
         });
+        let redrive = database.lost_redrive_from.map(time_text).map(|from| {
+            format!(
+                " These include redriven records, which the source may still have. If it has all \
+                 records since {from}, delete their rows and run: {}",
+                replay_command(of, &from)
+            )
+        });
         let reason = format!(
             "{} lacked records that it had committed, as after a failover or a restore. Reloading \
-             covers {}; the broker no longer has {}.{}",
+             covers {}; up to {} cannot be reloaded.{}{}",
             of.target,
             counted(reloaded, "record"),
             counted(lost, "record"),
+            redrive.unwrap_or_default(),
             replay.unwrap_or_default(),
         );
         let advice = match lost {
             0 => "Other writers may have lost commits too. Synchronous replication prevents this.",
-            _ => "Restore the missing rows from a backup, or put their records again.",
+            _ => {
+                "Check which rows are missing. Restore them from a backup or the source, or put \
+                  their records again."
+            }
         };
         let what = "found that its database lost commits";
         finding(of, Kind::DeliveryRollback, what, reason, advice).graded(Severity::Urgent, lost > 0)
     })
 }
 
-fn missing_positions(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
-    let age_ms = now_ms.saturating_sub(of.database.as_ref()?.positions_missing_at?);
-    (age_ms < ROLLBACK_MEMORY_MS).then(|| {
-        let reason = format!(
+fn unknown_rows(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
+    let database = of.database.as_ref()?;
+    let at_ms = database.positions_missing_at.max(database.table_replaced_at)?;
+    (now_ms.saturating_sub(at_ms) < ROLLBACK_MEMORY_MS).then(|| {
+        let cause = if database.positions_missing_at == Some(at_ms) {
             "Its positions in isthmus_firehose_offsets were gone, as after a migration that drops \
-             that table or a restore without it. It continues with new records and reloads \
-             nothing. If {} lacks rows, run this with the time of the first missing one: {}",
+             that table or a restore without it"
+        } else {
+            "Its table was replaced while isthmus_firehose_offsets was not, as after a restore of \
+             that table alone"
+        };
+        let reason = format!(
+            "{cause}. It continues with new records and reloads nothing. If {} lacks rows, run \
+             this with the time of the first missing one: {}",
             of.target,
             replay_command(of, "TIME"),
         );

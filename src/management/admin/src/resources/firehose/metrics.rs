@@ -52,7 +52,7 @@ static METRICS: [Metric<DeliveryReading>; 22] = [
     ),
     counter(
         "unrecoverable_records_total",
-        "Records that PostgreSQL lost and the broker no longer has",
+        "Records that PostgreSQL lost and the broker cannot reload",
         |d| d.counts.unrecoverable,
     ),
     counter(

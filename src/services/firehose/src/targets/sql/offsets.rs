@@ -5,7 +5,7 @@ use tokio_postgres::{Client, Error};
 
 use super::Database;
 use super::command::identifiers;
-use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
+use crate::positions::{Checkpoint, DatabaseState, Position, Positions, TableIds};
 use crate::retries::Problem;
 
 /// It is in the schema of the destination table.
@@ -20,6 +20,10 @@ const IS_RESTORING: &str = "SELECT 1 WHERE to_regclass($1) IS NOT NULL \
     AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique) \
     OR EXISTS (SELECT FROM pg_stat_activity \
     WHERE datname = current_database() AND application_name = 'pg_restore')";
+
+/// The object ids of the destination table and of this one. A view has no rows to lose.
+const TABLE_IDS: &str = "SELECT d.oid, o.oid FROM pg_class d, pg_class o \
+    WHERE d.oid = to_regclass($1) AND d.relkind IN ('r', 'p') AND o.oid = to_regclass($2)";
 
 /// Keeps Pgpool-II from sending a query to a standby, whose lag would look like lost commits.
 const ON_PRIMARY: &str = "/*NO LOAD BALANCE*/";
@@ -115,7 +119,19 @@ impl<'o> Offsets<'o> {
             return Ok(Err(Problem::new("PostgreSQL.CopyFailed", why)));
         }
         let is_behind = differs && !(positions.is_empty() && self.checkpoint.lacks_positions);
-        Ok(Ok(DatabaseState { positions, is_behind, time_zone, replaced_identity: None }))
+        let tables = self.table_ids().await?;
+        Ok(Ok(DatabaseState { positions, is_behind, tables, time_zone, replaced_identity: None }))
+    }
+
+    async fn table_ids(&self) -> Result<Option<TableIds>, Error> {
+        let query = format!("{ON_PRIMARY} {TABLE_IDS}");
+        let destination = identifiers(&self.database.command.table, ".");
+        let rows = self
+            .client
+            .query_typed(&query, &[(&destination, Type::TEXT), (&self.table, Type::TEXT)])
+            .await?;
+        let Some(row) = rows.first() else { return Ok(None) };
+        Ok(Some(TableIds { destination: row.try_get(0)?, offsets: row.try_get(1)? }))
     }
 
     async fn is_restoring(&self) -> Result<bool, Error> {

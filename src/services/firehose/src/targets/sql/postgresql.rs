@@ -25,8 +25,8 @@ use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
 use crate::isolation::{Blame, Isolation};
 use crate::json;
-use crate::plan::Id;
-use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
+use crate::plan::{Id, Origin};
+use crate::positions::{Checkpoint, DatabaseState, Position, Positions, Redriven};
 use crate::processors::Item;
 use crate::retries::{PAUSE_MAX, Problem};
 use crate::settings::Target;
@@ -88,6 +88,11 @@ pub(super) async fn deliver(
     loop {
         match attempt(delivery, database, options, &items, &ends).await {
             Ok(Attempt::Committed { before, after, ignored }) => {
+                for queued in items.iter().filter_map(|item| delivery.plan.queued_at(item.origin)) {
+                    let Origin { shard, offset, arrived_ms, .. } = queued.origin;
+                    let record = Redriven { count: 1, first: offset, first_ms: arrived_ms };
+                    record.add_to(&mut delivery.outcome.redriven, shard);
+                }
                 // What an unconfirmed commit has loaded is not counted yet.
                 let confirmed = if may_have_committed { confirmed(delivery) } else { &before };
                 let total = items.len();
