@@ -3,6 +3,7 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import boto3
 import pika
@@ -10,10 +11,13 @@ import pytest
 from botocore.config import Config
 
 import rawamqp
+import rawamqp10
 from cluster import STABLE_LEADER, Cluster
 from encrypted import publish
 from helpers import Consumer
 from rawmqtt import Mqtt
+from rawopenwire import Message, OpenWire
+from rawstomp import Stomp
 
 pytestmark = pytest.mark.heavy
 
@@ -47,6 +51,44 @@ def test_a_rolling_restart_keeps_transient_messages_and_marks_only_the_prefetch(
         cluster.nodes[number].stop()
         cluster.heal()
     assert receive(cluster.standby(), len(BODIES)) == (BODIES, 3)
+
+
+def prefetch_with_every_protocol(node, stack):
+    """Receives a message from each client's queue without acknowledging it, and returns how it is marked."""
+    port, marks = node.ports["any"], {}
+    for queue in ("openwire", "transient"):
+        openwire = stack.enter_context(OpenWire(port).login())
+        openwire.consume(f"queue://{queue}")
+        got = openwire.receive()
+        marks[queue] = got.redeliveries, got.properties.get("redeliveryDelay")
+    for queue, product in [("amqp10", "other"), ("qpid", "QpidJMS")]:
+        amqp10 = rawamqp10.connect(port, properties={"product": product})
+        stack.callback(amqp10.hang_up)
+        got = amqp10.receive(amqp10.receiver(queue, 1)).message
+        marks[queue] = got.first_acquirer, got.delivery_count
+    stomp = stack.enter_context(Stomp(port))
+    stomp.subscribe("/queue/stomp", ack="client")
+    headers = stomp.read("MESSAGE").headers
+    marks["stomp"] = headers.get("redelivered"), headers.get("x-delivery-count")
+    method, properties, _ = Consumer(node.connect().channel(), "amqp091").wait_for(1)[0]
+    marks["amqp091"] = method.redelivered, (properties.headers or {}).get("x-delivery-count")
+    return marks
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill"])
+def test_the_end_of_a_standby_marks_a_prefetch_without_counting_it(tmp_path, ending):
+    # OpenWire and Qpid JMS derive JMSRedelivered from the count. redeliveryDelay lifts the client's limit.
+    expected = {"openwire": (1, 0), "transient": (1, 0), "amqp10": (False, 0), "qpid": (False, 1),
+                "stomp": ("true", None), "amqp091": (True, None)}
+    with Cluster(tmp_path, STABLE_LEADER | {"listeners.any": "127.0.0.1:0"}) as cluster, ExitStack() as stack:
+        leader, standby = cluster.leader(), cluster.standby()
+        with OpenWire(leader.ports["any"]).login() as producer:
+            for queue in expected:
+                producer.send(f"queue://{queue}", Message(b"job", persistent=queue != "transient"))
+        first = prefetch_with_every_protocol(standby, stack)
+        assert all(first[queue] != expected[queue] for queue in expected), first
+        getattr(standby, ending)()
+        assert prefetch_with_every_protocol(leader, stack) == expected
 
 
 def test_a_transfer_waits_for_an_open_transaction(cluster):

@@ -200,7 +200,9 @@ impl Deliverer<'_> {
         let now = self.turn.clock.monotonic;
         let deadline = lease.map_or(Time::NEVER, |ms| now + Duration::from_millis(ms));
         if redelivered && consumer.flags_failed_only && run.delivery_count == 0 {
-            redelivered = ledger.queue(id).is_some_and(|held| run.first < held.redelivered_below);
+            let checkouts = self.queues.get(id).and_then(|queue| queue.checkouts.as_ref());
+            redelivered = ledger.queue(id).is_some_and(|held| run.first < held.redelivered_below)
+                || checkouts.is_some_and(|checkouts| run.first < checkouts.interrupted_below);
         }
         redelivered |= run.annotations.as_ref().is_some_and(|added| added.is_possible_duplicate());
         if consumer.mode != AttachMode::Browse {

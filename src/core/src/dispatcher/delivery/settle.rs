@@ -379,8 +379,19 @@ impl Deliverer<'_> {
         })
     }
 
-    /// Requeues what of a queue is delivered to a session, as failed deliveries: `max` runs at the most.
-    /// Returns whether that was all.
+    /// Requeues deliveries that a node's stop or failure has cut off. As after a leader change, they are
+    /// marked but not counted, because clients apply their own limits to the count.
+    fn requeue_interrupted(&mut self, ledger: &Ledger, id: QueueId, checkout: &Checkout) {
+        self.turn.budget.add_steps(1);
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let checkouts = queue.checkouts_mut();
+        checkouts.interrupted_below = checkouts.interrupted_below.max(checkout.end());
+        queue.requeue(ledger, checkout.first, checkout.len.into());
+        self.queues.mark_dirty(id);
+    }
+
+    /// Requeues a session's deliveries from one queue: `max` runs at the most. They count as failed
+    /// unless the session was interrupted. Returns whether that was all.
     pub(crate) fn requeue_some_of(
         &mut self,
         ledger: &Ledger,
@@ -391,15 +402,16 @@ impl Deliverer<'_> {
         let queue = self.queues.get_mut(id);
         let Some(checkouts) = queue.and_then(|queue| queue.checkouts.as_mut()) else { return true };
         let taken = checkouts.take_of(session, max);
-        // Maintenance must not dead-letter a prefetch, and ActiveMQ's redelivery plugin limits only
-        // poison messages.
-        let is_exempt =
-            self.sessions.interrupted.contains(&session) || self.retries_only_poison(ledger, id);
         if !taken.is_empty() {
             self.queues.note_settled(self.turn, id);
         }
+        let is_interrupted = self.sessions.interrupted.contains(&session);
+        // ActiveMQ's redelivery plugin limits only poison messages.
+        let is_exempt = self.retries_only_poison(ledger, id);
         for checkout in &taken {
-            if is_exempt {
+            if is_interrupted {
+                self.requeue_interrupted(ledger, id, checkout);
+            } else if is_exempt {
                 self.turn.budget.add_steps(1);
                 self.requeue_counted(
                     ledger,

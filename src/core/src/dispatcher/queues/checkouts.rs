@@ -39,7 +39,7 @@ pub(crate) struct Holder {
 }
 
 impl Checkout {
-    fn end(&self) -> Sequence {
+    pub(crate) fn end(&self) -> Sequence {
         self.first + u64::from(self.len)
     }
 
@@ -66,6 +66,8 @@ pub(crate) struct Checkouts {
     timer_at: Option<Time>,
     /// This term has delivered no message from here on that is still in the queue.
     pub(crate) delivered_below: Sequence,
+    /// A requeued message below this may have been processed, even if its delivery count is 0.
+    pub(crate) interrupted_below: Sequence,
 }
 
 impl Checkouts {
