@@ -299,3 +299,36 @@ def test_a_replayed_xa_worker_does_not_prepare_without_its_acknowledgement(
         with pytest.raises(Refused, match="xaErrorCode:100"):
             worker.transact(wire.xid(name), wire.PREPARE)
         worker.transact(wire.xid(name), wire.ROLLBACK)
+
+
+@pytest.mark.parametrize(
+    "first, last, count", [(0, 3, 2), (3, 1, 3), (1, 3, 4)], ids=["gap", "reversed", "too many"]
+)
+def test_a_batch_that_the_client_has_reordered_stays_unacknowledged(
+    broker: Broker, client: OpenWire, name: str, first: int, last: int, count: int
+) -> None:
+    queue = f"queue://{name}"
+    for number in range(5):
+        client.send(queue, Message(b"%d" % number))
+    client.consume(queue)
+    got = [client.receive() for _ in range(5)]
+    with pytest.raises(Refused, match="JMSException: Unmatched acknowledge"):
+        client.ack_batch(got[first], got[last], count)
+    client.ack_batch(got[0], got[1], 2)
+    client.request(wire.REMOVE, client.object(122, 2) + wire.i64(0))
+    with OpenWire(broker.ports["any"]).login() as other:
+        other.consume(queue)
+        again = {each.content: each.redeliveries for each in (other.receive() for _ in range(3))}
+    assert again == {b"2": 1, b"3": 1, b"4": 0}
+
+
+@pytest.mark.parametrize("first, last", [(0, 2), (2, 0)])
+def test_a_non_durable_subscriber_may_reorder_a_batch(
+    client: OpenWire, name: str, first: int, last: int
+) -> None:
+    client.consume(f"topic://{name}", prefetch=3)
+    for number in range(4):
+        client.send(f"topic://{name}", Message(b"%d" % number))
+    got = [client.receive() for _ in range(3)]
+    client.ack_batch(got[first], got[last], 2)
+    assert client.receive().content == b"3"

@@ -1,6 +1,7 @@
 //! Acknowledgements.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use isthmus_contract::jms::Failure;
 use isthmus_contract::{Command as BrokerCommand, push_merged};
@@ -8,7 +9,7 @@ use isthmus_model::{Outcome, Settlement, Token};
 
 use super::OpenWireSession;
 use super::answers::Wait;
-use super::consumer::{in_runs, returned};
+use super::consumer::{Origin, Unmatched, in_runs, returned};
 use super::poison::DUPLICATE_CAUSE;
 use crate::codec::{Ack, AckKind, Request};
 use crate::fault::Exception;
@@ -36,8 +37,18 @@ impl OpenWireSession {
         let accepts = matches!(ack.kind, AckKind::Standard | AckKind::Individual);
         let transaction = ack.transaction.as_ref().filter(|_| accepts);
         let key = self.consumers.key_of(ack.consumer.key());
-        let covered =
-            key.and_then(|key| self.consumers.all[key].covered(ack, self.failover.reconnects));
+        let reconnected = self.failover.reconnects;
+        let covered = key.map(|key| (key, self.consumers.all[key].covered(ack, reconnected)));
+        let covered = match covered {
+            Some((_, Ok(range))) => Some(range),
+            Some((key, Err(Unmatched::Reordered(range)))) => {
+                if !self.ends_with_consumer(key, range.start) {
+                    return self.refuse_reordered(request, key, range);
+                }
+                Some(range)
+            }
+            Some((_, Err(Unmatched::Unknown))) | None => None,
+        };
         let (Some(key), Some(covered)) = (key, covered) else {
             // This is normal after a reconnect: the messages come again, perhaps to another consumer.
             if key.is_none_or(|key| !self.consumers.all[key].browses()) {
@@ -100,6 +111,24 @@ impl OpenWireSession {
         }
         self.update_credit(key);
         self.respond(request);
+    }
+
+    /// Whether a delivery is of a non-durable subscription, which has no later consumer to keep it for.
+    fn ends_with_consumer(&self, key: usize, at: usize) -> bool {
+        let source = self.consumers.sources.get(&self.consumers.all[key].unacked[at].source);
+        source.is_some_and(|source| source.origin == Origin::Subscription)
+    }
+
+    /// Keeps the deliveries of `range` unacknowledged, as ActiveMQ does.
+    fn refuse_reordered(&mut self, request: Request, key: usize, range: Range<usize>) {
+        let consumer = &mut self.consumers.all[key];
+        // The application has seen both ends, so they must return as redelivered.
+        consumer.seen_up_to = consumer.seen_up_to.max(consumer.unacked[range.end - 1].tag);
+        self.update_credit(key);
+        let text = "Unmatched acknowledge: the batch differs from the order of delivery, so its \
+                    messages stay unacknowledged. Set jms.messagePrioritySupported=false, or use \
+                    INDIVIDUAL_ACKNOWLEDGE";
+        self.refuse(request, &Exception::Jms.with(text));
     }
 
     /// Settles deliveries, and responds once that is stored.

@@ -146,27 +146,56 @@ impl Consumer {
         }
     }
 
-    /// The deliveries that an acknowledgement covers; `None` if they are not known.
+    /// The deliveries that an acknowledgement covers.
     #[inline]
-    pub(super) fn covered(&self, ack: &Ack<'_>, reconnected: bool) -> Option<Range<usize>> {
-        let (last, last_is_old) = self.position(ack.last.as_ref()?, reconnected)?;
+    pub(super) fn covered(
+        &self,
+        ack: &Ack<'_>,
+        reconnected: bool,
+    ) -> Result<Range<usize>, Unmatched> {
+        let last = ack.last.as_ref().and_then(|last| self.position(last, reconnected));
+        let (last, last_is_old) = last.ok_or(Unmatched::Unknown)?;
+        let mut is_partly_settled = false;
         let (first, first_is_old) = match (ack.kind, &ack.first) {
-            _ if self.browses() => return Some(0..last + 1),
-            (AckKind::Delivered | AckKind::Individual, _) => return Some(last..last + 1),
-            (_, Some(first)) => self.position(first, reconnected).or_else(|| {
+            _ if self.browses() => return Ok(0..last + 1),
+            (AckKind::Delivered | AckKind::Individual, _) => return Ok(last..last + 1),
+            (_, Some(first)) => match self.position(first, reconnected) {
+                Some(found) => found,
                 // A client acknowledges messages again until their XA transaction is completed.
-                let is_known = (self.first_tag..self.unacked[last].tag).contains(&first.tag);
-                is_known
-                    .then(|| (self.unacked.partition_point(|entry| entry.tag < first.tag), false))
-            })?,
+                None if (self.first_tag..self.unacked[last].tag).contains(&first.tag) => {
+                    is_partly_settled = true;
+                    (self.unacked.partition_point(|entry| entry.tag < first.tag), false)
+                }
+                None => return Err(Unmatched::Unknown),
+            },
             (_, None) if ack.count == 1 => (last, false),
             (_, None) => (0, false),
         };
-        // After a reconnect, a message that the application has not seen may lie between the two.
-        let len = last.checked_sub(first)? + 1;
-        let is_sure = !(first_is_old || last_is_old) || usize::try_from(ack.count) == Ok(len);
-        is_sure.then_some(first..last + 1)
+        let (is_reversed, range) = (first > last, first.min(last)..first.max(last) + 1);
+        let count = usize::try_from(ack.count).unwrap_or(0);
+        let is_counted = count == range.len() || is_partly_settled && count > range.len();
+        if first_is_old || last_is_old {
+            // After a reconnect, a message that the application has not seen may lie between the two.
+            let is_sure = !is_reversed && count == range.len();
+            return is_sure.then_some(range).ok_or(Unmatched::Unknown);
+        }
+        // As in ActiveMQ, only these must have the right count. In a transaction, old clients leave
+        // expired messages out of it.
+        let is_checked = ack.kind == AckKind::Standard && ack.transaction.is_none();
+        match (is_checked, is_reversed) {
+            (true, _) if is_reversed || !is_counted => Err(Unmatched::Reordered(range)),
+            (_, true) => Err(Unmatched::Unknown),
+            (_, false) => Ok(range),
+        }
     }
+}
+
+/// Why an acknowledgement covers no deliveries.
+pub(super) enum Unmatched {
+    /// Its messages are no longer with the consumer.
+    Unknown,
+    /// The client has reordered its prefetch, so this range can hold unprocessed messages.
+    Reordered(Range<usize>),
 }
 
 pub(super) struct Consumers {
