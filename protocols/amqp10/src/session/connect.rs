@@ -293,15 +293,15 @@ impl Amqp10Session {
         self.start([Task::barrier()], Goal::Close);
     }
 
-    /// Whether the client names no product, and uses none of RabbitMQ's addresses. RabbitMQ's Python
-    /// client names none either, but recovers only after a `close`.
+    /// Whether it is no JMS client, and uses none of RabbitMQ's addresses. Proton's `product` is up to
+    /// the application. RabbitMQ's Python client recovers only after a `close`.
     fn may_be_proton(&self) -> bool {
         let sends_to_rabbitmq = self.publishers.values().any(|link| match &link.node {
             Node::Messages(router) => router.address.rules != Rules::Jms,
             Node::Management(_) => true,
             Node::Coordinator { .. } => false,
         });
-        self.peer.properties.item().get("product").is_null()
+        !self.peer.is_jms
             && !self.peer.expects_rabbitmq
             && !sends_to_rabbitmq
             && !self.consumers.values().any(|link| link.audience.is_rabbitmq)
