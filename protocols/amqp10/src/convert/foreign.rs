@@ -247,7 +247,12 @@ impl<'a> Foreign<'a> {
 }
 
 /// What the head of message `n` of `delivery` would be in AMQP 1.0.
-pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> {
+pub(super) fn head(
+    audience: &Audience,
+    jms_queue: Option<&Destination>,
+    delivery: &Delivery,
+    n: u32,
+) -> Vec<u8> {
     let (batch, annotations) = (&delivery.batch, delivery.annotations.as_deref());
     let record = &batch.records[(delivery.record + n) as usize];
     let (head, body) = (batch.head(record), batch.body(record));
@@ -275,8 +280,13 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
     }
     let mut message = Foreign::new(&properties, body).with_types(encoding, head);
     message.verified_user = verified_user(batch.encoding, encoding, head, &properties);
-    message.jms_destination = (audience.is_jms)
-        .then(|| Destination::new(batch.exchange(record), batch.routing_key(record)));
+    // A retry to a virtual topic or composite destination would also reach its other targets.
+    let jms_queue = jms_queue.filter(|_| {
+        matches!(batch.exchange(record), "" | TOPIC_EXCHANGE)
+            && annotations.is_none_or(|added| added.deaths.is_empty())
+    });
+    let sent_to = || Destination::new(batch.exchange(record), batch.routing_key(record));
+    message.jms_destination = audience.is_jms.then(|| jms_queue.cloned().unwrap_or_else(sent_to));
     if is_openwire {
         activemq::restore_types(&mut message.typed_headers);
         if !audience.is_jms && !audience.is_rabbitmq {

@@ -1,6 +1,7 @@
 //! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
 //! does not change the body, and changes properties only for JMS clients (3.2).
 
+use isthmus_contract::jms::Destination;
 use isthmus_model::stream::OFFSET;
 use isthmus_model::{Annotations, Death, Delivery, Encodings, Record, Span};
 
@@ -30,6 +31,18 @@ pub struct Audience {
 /// completes the message.
 #[inline]
 pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32) -> Span {
+    write_head_from(out, to, None, delivery, n)
+}
+
+/// The same for a JMS client that may have named a queue as its source.
+#[inline]
+fn write_head_from(
+    out: &mut Vec<u8>,
+    to: &Audience,
+    jms_queue: Option<&Destination>,
+    delivery: &Delivery,
+    n: u32,
+) -> Span {
     let (batch, added) = (&*delivery.batch, delivery.annotations.as_deref());
     let record = &batch.records[(delivery.record + n) as usize];
     let offset = stream_offset(delivery, n);
@@ -40,7 +53,7 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     let head = if let Some(head) = sections_of(batch.encoding, batch.head(record)) {
         head
     } else {
-        converted = foreign::head(to, delivery, n);
+        converted = foreign::head(to, jms_queue, delivery, n);
         &converted
     };
     // It was checked when it was published.
@@ -152,13 +165,14 @@ impl Heads {
         &mut self,
         out: &mut Vec<u8>,
         to: &Audience,
+        jms_queue: Option<&Destination>,
         delivery: &Delivery,
         n: u32,
     ) -> Span {
         let (batch, number) = (&*delivery.batch, (delivery.record + n) as usize);
         let (record, start) = (&batch.records[number], out.len());
         let body = if self.next.is_empty() {
-            write_head(out, to, delivery, n)
+            write_head_from(out, to, jms_queue, delivery, n)
         } else {
             out.extend_from_slice(&self.next);
             if let Some(at) = self.offset_at

@@ -33,6 +33,8 @@ enum Drain {
 pub(super) struct Consumer {
     pub(super) place: Place,
     pub(super) audience: Audience,
+    /// The queue that a JMS client has named as its source.
+    pub(super) jms_queue: Option<Box<Destination>>,
     /// Whether transfers are sent settled.
     is_settled: bool,
     /// How it takes messages from its queue.
@@ -106,6 +108,7 @@ impl Consumer {
         Consumer {
             place,
             audience,
+            jms_queue: None,
             is_settled,
             mode: AttachMode::Browse,
             default_outcome: RELEASE,
@@ -148,7 +151,7 @@ impl Consumer {
             let out = outbox.buf();
             let start = out.len();
             transfer.write(out, 0, false);
-            let body = heads.write(out, &self.audience, delivery, sent);
+            let body = heads.write(out, &self.audience, self.jms_queue.as_deref(), delivery, sent);
             let size = out.len() - start + body.len as usize;
             let (len, max) = ((size - TransferHead::BYTES) as u64, self.message_bytes_max);
             if len > max {

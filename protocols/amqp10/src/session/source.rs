@@ -135,6 +135,12 @@ impl Plan<'_> {
 
     fn queue(&mut self, queue: &Destination, address: &Address, source: &Source<'_>) {
         self.consume.queue = Arc::clone(&queue.key);
+        if self.consumer.audience.is_jms
+            && address.rules == Rules::Jms
+            && address.bound_to.is_none()
+        {
+            self.consumer.jms_queue = Some(Box::new(queue.clone()));
+        }
         // Every consumer of a stream gets copies, so RabbitMQ ignores the distribution mode.
         let can_browse =
             !self.is_stream || address.rules == Rules::Jms || self.consumer.audience.is_jms;
