@@ -59,11 +59,11 @@ proptest! {
     #[test]
     fn properties_come_back(mut sent in properties(), text in ".{0,300}") {
         let (head, body) = stored(&Foreign::new(&sent, text.as_bytes()));
-        let mut back = Amqp10Encoding.properties(&head);
+        let mut back = Amqp10Encoding::DEFAULT.properties(&head);
         for properties in [&mut sent, &mut back] {
             properties.headers.0.sort_by(|a, b| a.0.cmp(&b.0));
         }
-        prop_assert_eq!(Amqp10Encoding.may_have_group(&head), sent.group_id.is_some());
+        prop_assert_eq!(Amqp10Encoding::DEFAULT.may_have_group(&head), sent.group_id.is_some());
         prop_assert_eq!((back, body), (sent, text.into_bytes()));
     }
 }
@@ -76,6 +76,6 @@ fn maps_and_streams_keep_their_types() {
         let json = typed.to_json();
         let (head, body) =
             stored(&Foreign { typed_body: Some(typed.clone()), ..Foreign::new(&none, &json) });
-        assert_eq!((Amqp10Encoding.typed_body(&head, &body), body), (Some(typed), json));
+        assert_eq!((Amqp10Encoding::DEFAULT.typed_body(&head, &body), body), (Some(typed), json));
     }
 }

@@ -121,7 +121,7 @@ impl Echo {
             Command::Publish(publish) => {
                 let batch = &publish.batch;
                 for record in &batch.records {
-                    let properties = Amqp10Encoding.properties(batch.head(record));
+                    let properties = Amqp10Encoding::DEFAULT.properties(batch.head(record));
                     let is_text = str::from_utf8(batch.body(record)).is_ok();
                     assert!(is_text || properties.body_is_text.is_none());
                 }

@@ -31,7 +31,7 @@ const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::MQTT, &MqttEncoding),
     (EncodingId::STOMP, &StompEncoding),
     (EncodingId::AWS, &AwsEncoding),
-    (EncodingId::AMQP_1_0, &Amqp10Encoding),
+    (EncodingId::AMQP_1_0, &Amqp10Encoding::DEFAULT),
     (EncodingId::OPENWIRE, &OpenWireEncoding),
     (EncodingId::STREAM, &EntryEncoding),
     (EncodingId::KINESIS, &KinesisEncoding),

@@ -100,7 +100,7 @@ impl EntryEncoding {
 
 impl Encoding for EntryEncoding {
     fn headers(&self, head: &[u8]) -> Table {
-        let mut headers = Amqp10Encoding.headers(sections(head));
+        let mut headers = Amqp10Encoding::DEFAULT.headers(sections(head));
         self.add_filter_value(head, &mut headers);
         headers
     }
@@ -110,29 +110,29 @@ impl Encoding for EntryEncoding {
     }
 
     fn property(&self, head: &[u8], name: &str) -> Option<String> {
-        Amqp10Encoding.property(sections(head), name)
+        Amqp10Encoding::DEFAULT.property(sections(head), name)
     }
 
     fn properties(&self, head: &[u8]) -> Properties {
-        let mut properties = Amqp10Encoding.properties(sections(head));
+        let mut properties = Amqp10Encoding::DEFAULT.properties(sections(head));
         self.add_filter_value(head, &mut properties.headers);
         properties
     }
 
     fn typed_body(&self, head: &[u8], body: &[u8]) -> Option<Typed> {
-        Amqp10Encoding.typed_body(sections(head), body)
+        Amqp10Encoding::DEFAULT.typed_body(sections(head), body)
     }
 
     fn typed_headers(&self, head: &[u8]) -> Option<Vec<(String, Typed)>> {
-        Amqp10Encoding.typed_headers(sections(head))
+        Amqp10Encoding::DEFAULT.typed_headers(sections(head))
     }
 
     fn is_well_formed(&self, head: &[u8], body: &[u8]) -> bool {
-        sections(head).is_empty() || Amqp10Encoding.is_well_formed(sections(head), body)
+        sections(head).is_empty() || Amqp10Encoding::DEFAULT.is_well_formed(sections(head), body)
     }
 
     fn may_have_group(&self, head: &[u8]) -> bool {
-        Amqp10Encoding.may_have_group(sections(head))
+        Amqp10Encoding::DEFAULT.may_have_group(sections(head))
     }
 
     fn stream_filter_value(&self, head: &[u8]) -> Option<String> {

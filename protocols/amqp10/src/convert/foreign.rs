@@ -374,10 +374,10 @@ fn write_properties(out: &mut Vec<u8>, gathered: Gathered<'_>, message: &Foreign
     };
     if let Some(head) = message.original {
         let sent = Sections::read(head).and_then(|sent| sent.properties()).unwrap_or_default();
-        if Amqp10Encoding.property(head, "reply_to") == neutral.reply_to {
+        if Amqp10Encoding::DEFAULT.property(head, "reply_to") == neutral.reply_to {
             all.properties.reply_to = sent.reply_to;
         }
-        if Amqp10Encoding.property(head, "content_type") == neutral.content_type {
+        if Amqp10Encoding::DEFAULT.property(head, "content_type") == neutral.content_type {
             all.properties.content_type = sent.content_type;
         }
     }

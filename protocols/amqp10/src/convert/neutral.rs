@@ -1,6 +1,6 @@
 //! The properties of a stored AMQP 1.0 message, for routing, selectors and other protocols.
 
-use isthmus_contract::jms::SCHEDULED_DELAY;
+use isthmus_contract::jms::{Prefixes, SCHEDULED_DELAY};
 use isthmus_contract::typed::as_text;
 use isthmus_model::jobs::JobCopy;
 use isthmus_model::stream::FILTER_VALUE;
@@ -12,13 +12,29 @@ use super::{
     ABSOLUTE_EXPIRY, ANNOTATION, APP_ID, CONTENT_ENCODING, CONTENT_TYPE, DELAY, EXCHANGE, EXPIRY,
     GROUP_SEQUENCE, IS_PROPERTY, JSON, MORE_HEADERS, REPLY_TO_GROUP, ROUTING_KEY, TO, USER_ID,
 };
-use crate::address::{Address, kind_of_reply_to};
+use crate::address::{Address, Syntax, kind_of_reply_to};
 use crate::codec::{Body, Encode, Encoded, Item, Properties, Sections, Symbol, code};
 
 /// Reads the heads of AMQP 1.0 messages
 /// ([`EncodingId::AMQP_1_0`](isthmus_model::EncodingId::AMQP_1_0)).
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Amqp10Encoding;
+pub struct Amqp10Encoding {
+    /// How reply addresses are read; `None` for the default settings.
+    syntax: Option<&'static Syntax>,
+}
+
+impl Amqp10Encoding {
+    /// For the default address settings.
+    pub const DEFAULT: Amqp10Encoding = Amqp10Encoding { syntax: None };
+
+    /// Reads reply addresses as sessions with these settings read the addresses of links. The result
+    /// is never freed.
+    pub fn configured(prefixes: Prefixes, splits_at_double_colon: bool) -> &'static Amqp10Encoding {
+        let syntax = Syntax { prefixes, has_stream_options: false, splits_at_double_colon };
+        let syntax: &'static Syntax = Box::leak(Box::new(syntax));
+        Box::leak(Box::new(Amqp10Encoding { syntax: Some(syntax) }))
+    }
+}
 
 /// What the body of a record is.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,22 +59,26 @@ fn read(head: &[u8]) -> (Sections<'_>, Properties<'_>) {
 }
 
 /// The neutral properties without the headers.
-fn fields(sections: &Sections<'_>, properties: &Properties<'_>) -> Neutral {
+fn fields(
+    sections: &Sections<'_>,
+    properties: &Properties<'_>,
+    syntax: Option<&Syntax>,
+) -> Neutral {
     let id = |id: Item<'_>| (!id.is_null()).then(|| to_value(id));
     let carried = |name| sections.application.get(name).as_str().map(str::to_owned);
     let symbol = |symbol: Option<Symbol<'_>>, name| {
         symbol.map(|symbol| symbol.0.to_owned()).or_else(|| carried(name))
     };
-    let reply_to = |text: &str| match Address::parse(
-        text,
-        kind_of_reply_to(sections.annotations),
-        false,
-        true,
-    )
-    .map(|to| to.nodes)
-    {
-        Ok(nodes) if nodes.len() == 1 => nodes[0].reply_to(),
-        _ => text.to_owned(),
+    let reply_to = |text: &str| {
+        let kind = kind_of_reply_to(sections.annotations);
+        let address = match syntax {
+            Some(syntax) => syntax.parse(text, kind),
+            None => Address::parse(text, kind, false, true),
+        };
+        match address.map(|to| to.nodes) {
+            Ok(nodes) if nodes.len() == 1 => nodes[0].reply_to(),
+            _ => text.to_owned(),
+        }
     };
     let content = content(sections.body);
     let ttl = sections.header.ttl.filter(|ms| *ms > 0).map(u64::from);
@@ -153,7 +173,7 @@ impl Encoding for Amqp10Encoding {
 
     fn property(&self, head: &[u8], name: &str) -> Option<String> {
         let (sections, properties) = read(head);
-        let neutral = || fields(&sections, &properties);
+        let neutral = || fields(&sections, &properties, self.syntax);
         let text = |id: Option<Value>| Some(as_text(&id?)?.0);
         match name {
             "group_id" => properties.group_id.map(str::to_owned),
@@ -177,7 +197,7 @@ impl Encoding for Amqp10Encoding {
     fn properties(&self, head: &[u8]) -> Neutral {
         let (sections, properties) = read(head);
         let headers = Table(headers(&sections, &properties));
-        Neutral { headers, ..fields(&sections, &properties) }
+        Neutral { headers, ..fields(&sections, &properties, self.syntax) }
     }
 
     fn typed_body(&self, head: &[u8], _body: &[u8]) -> Option<Typed> {
@@ -241,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_head_is_well_formed_only_with_the_body_that_it_announces() {
-        let is_fine = |head: &[u8], body: &[u8]| Amqp10Encoding.is_well_formed(head, body);
+        let is_fine = |head: &[u8], body: &[u8]| Amqp10Encoding::DEFAULT.is_well_formed(head, body);
         let (data, text, list) = (b"\0\x53\x75\xa0\x02", b"\0\x53\x77\xa1\x02", b"\0\x53\x76\x45");
         assert!(is_fine(data, b"\xff\xff") && is_fine(text, b"ab") && is_fine(list, b"[]"));
         assert!(is_fine(b"", b"") && !is_fine(b"", b"a"));

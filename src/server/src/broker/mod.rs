@@ -68,7 +68,7 @@ impl Broker {
         let network = config.outgoing.network()?;
         let sns = crate::sns::options(&config)?;
         let firehose = crate::firehose::options(&config, sns.web_hooks.guard())?;
-        let encodings = config.protocols.encodings();
+        let encodings = config.protocols.configured_encodings(&config);
         let protocols = config.protocols.serve(&config, encodings);
         let detection = Arc::new(Detection::new(&config));
         let runtime = tokio::runtime::Handle::current();

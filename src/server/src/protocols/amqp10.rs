@@ -29,7 +29,7 @@ pub(super) const ROW: Protocol = Protocol {
         // The name in a draft of the WebSocket binding, which Azure's clients still use.
         Subprotocol { name: "AMQPWSB10", payload: Payload::Bytes },
     ],
-    encoding: (EncodingId::AMQP_1_0, &Amqp10Encoding),
+    encoding: (EncodingId::AMQP_1_0, &Amqp10Encoding::DEFAULT),
     can_refer: false,
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
@@ -51,6 +51,13 @@ pub(super) const ROW: Protocol = Protocol {
         })
     },
 };
+
+/// The row's encoding, with the settings that affect reply addresses.
+pub(super) fn encoding(config: &Config) -> &'static Amqp10Encoding {
+    let amqp = &config.amqp;
+    let prefixes = Prefixes::new(&amqp.anycast_prefixes, &amqp.multicast_prefixes);
+    Amqp10Encoding::configured(prefixes, amqp.split_at_double_colon)
+}
 
 fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
     let (amqp, limits) = (&config.amqp, &config.limits);

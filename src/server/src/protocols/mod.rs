@@ -215,6 +215,15 @@ impl Protocols {
         Encodings(self.iter().map(|row| row.encoding).chain(aws).collect::<Vec<_>>().leak())
     }
 
+    /// The same with the address settings of `config`.
+    pub(crate) fn configured_encodings(self, config: &Config) -> Encodings {
+        let mut all = self.encodings().0.to_vec();
+        if let Some((_, encoding)) = all.iter_mut().find(|(id, _)| *id == EncodingId::AMQP_1_0) {
+            *encoding = amqp10::encoding(config);
+        }
+        Encodings(all.leak())
+    }
+
     /// The protocols as a server with this configuration serves them.
     pub(crate) fn serve(self, config: &Config, encodings: Encodings) -> Arc<[Served]> {
         let serve = |row: &'static Protocol| Served {

@@ -113,7 +113,7 @@ fn prepare(cx: &Context, message: &mut Message) -> Fate {
 /// Records the types of an AMQP 1.0 map or list that is sent as JSON. OpenWire's have the header already.
 fn add_shape(message: &mut Message) {
     if let Some((EncodingId::AMQP_1_0, head)) = &message.head
-        && let Some(body) = Amqp10Encoding.typed_body(head, &message.body)
+        && let Some(body) = Amqp10Encoding::DEFAULT.typed_body(head, &message.body)
         && !matches!(body, isthmus_model::Typed::Binary(_))
     {
         message.set_header(SHAPE, Value::String(shape::of(&body)));

@@ -32,7 +32,7 @@ use crate::oracle::Oracle;
 /// The message encodings, as in the server.
 pub(crate) const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::AMQP_0_9_1, &Amqp091Encoding),
-    (EncodingId::AMQP_1_0, &Amqp10Encoding),
+    (EncodingId::AMQP_1_0, &Amqp10Encoding::DEFAULT),
     (EncodingId::AWS, &AwsEncoding),
     (EncodingId::KINESIS, &KinesisEncoding),
     (EncodingId::MQTT, &MqttEncoding),

@@ -196,7 +196,7 @@ pub(crate) fn message(
             let record = &batch.records[0];
             let [head, body] =
                 [record.head, record.body].map(|span| batch.chunk.slice_ref(span.of(&batch.chunk)));
-            let mut properties = Amqp10Encoding.properties(&head);
+            let mut properties = Amqp10Encoding::DEFAULT.properties(&head);
             properties.expiry_ms = record.ttl_ms.get().or(properties.expiry_ms);
             let expires_at = sections.properties().ok().and_then(|all| all.absolute_expiry_time);
             // A time to live of 0 alone would still be forwarded.
