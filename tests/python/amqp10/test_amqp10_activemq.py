@@ -1,6 +1,7 @@
 """Details in which AMQP 1.0 clients of ActiveMQ find what they expect."""
 
 import time
+from pathlib import Path
 from typing import Any
 from uuid import UUID
 
@@ -192,14 +193,62 @@ def test_only_clients_that_react_to_it_get_a_forced_close(own_isthmus: Broker) -
     port = own_isthmus.ports["amqp"]
     with (
         connect(port) as proton,
+        connect(port, properties={"product": "billing"}) as named,
         connect(port) as rabbitmq,
         connect(port, properties=QPID_JMS) as jms,
     ):
         proton.receiver("q")
         rabbitmq.receiver("/queues/q")
         own_isthmus.stop()
-        with pytest.raises(ConnectionResetError):
-            proton.read("close")
+        for other in (proton, named):
+            with pytest.raises(ConnectionResetError):
+                other.read("close")
         for other in (rabbitmq, jms):
             with refused("close amqp:connection:forced"):
                 other.read("close")
+
+
+@pytest.mark.parametrize("splits, queue", [("true", "replies"), ("false", "shop::replies")])
+def test_a_reply_address_is_read_like_the_address_of_a_link(
+    tmp_path: Path, splits: str, queue: str
+) -> None:
+    settings = {
+        "amqp.split_at_double_colon": splits,
+        "amqp.anycast_prefixes": '["jms.queue."]',
+        "amqp.multicast_prefixes": '["jms.topic."]',
+    }
+    expected = {
+        "shop::replies": f"queue://{queue}",
+        "jms.queue.answers": "queue://answers",
+        "jms.topic.news": "topic://news",
+    }
+    with (
+        Broker(tmp_path / "data", settings) as broker,
+        connect(broker.ports["amqp"]) as requester,
+        rawopenwire.OpenWire(broker.ports["any"]).login() as responder,
+    ):
+        responder.consume("queue://requests")
+        for address, destination in expected.items():
+            replies = requester.receiver(address, 1)
+            requester.put("requests", Message("request", reply_to=address))
+            assert responder.receive().reply_to == destination
+            responder.send(destination, rawopenwire.Message(b"reply"))
+            assert requester.receive(replies).body == b"reply"
+
+
+def test_a_jms_client_sees_a_virtual_topics_queue_as_the_destination(
+    own_isthmus: Broker, name: str
+) -> None:
+    topic, port = f"VirtualTopic.{name}", own_isthmus.ports["amqp"]
+    with (
+        connect(port, properties=QPID_JMS) as jms,
+        rawopenwire.OpenWire(own_isthmus.ports["any"]).login() as openwire,
+    ):
+        queue, subscriber = jms.receiver(f"Consumer.A.{topic}", 2), jms.receiver(f"topic://{topic}", 2)
+        openwire.send(f"topic://{topic}")
+        for link, expected in [(queue, (f"Consumer.A.{topic}", 0)), (subscriber, (topic, 1))]:
+            got = jms.receive(link).message
+            assert (got.address, got.annotations["x-opt-jms-dest"]) == expected
+        # ActiveMQ does not change the `to` of an AMQP 1.0 sender either.
+        jms.put(f"topic://{topic}", Message("a", address=topic))
+        assert jms.receive(queue).message.address == topic
