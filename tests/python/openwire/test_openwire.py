@@ -315,7 +315,7 @@ def test_a_batch_that_the_client_has_reordered_stays_unacknowledged(
     with pytest.raises(Refused, match="JMSException: Unmatched acknowledge"):
         client.ack_batch(got[first], got[last], count)
     client.ack_batch(got[0], got[1], 2)
-    client.request(wire.REMOVE, client.object(122, 2) + wire.i64(0))
+    client.request(wire.REMOVE, client.object(122, 2) + wire.i64(-1))
     with OpenWire(broker.ports["any"]).login() as other:
         other.consume(queue)
         again = {each.content: each.redeliveries for each in (other.receive() for _ in range(3))}
