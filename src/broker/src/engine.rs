@@ -11,7 +11,7 @@
 //! 3. leading, once that entry is committed: the engine makes a dispatcher from the ledger.
 //!
 //! While its lease does not hold, a leading engine holds the input of sessions, and delivers and answers
-//! nothing.
+//! nothing. If that lasts too long ([`Input::NoMajority`]), it disconnects them; see [`outage`].
 
 mod backpressure;
 mod checkpoints;
@@ -19,6 +19,7 @@ mod handover;
 mod input;
 mod leading;
 mod log_space;
+mod outage;
 mod repair;
 mod state_machine;
 mod timekeeping;
@@ -274,6 +275,9 @@ impl Engine {
             }
             _ => (Vec::new(), monotonic(self.start)),
         };
+        if !is_frozen {
+            self.clean_up_outage();
+        }
         held.into_iter().for_each(|input| self.handle(input, false));
         for input in inputs.drain(..) {
             self.handle(input, is_frozen);
@@ -317,6 +321,9 @@ impl Engine {
             }
             leading.log_warnings();
         }
+        if !is_frozen {
+            self.end_outage();
+        }
         self.hold_publishers(began, wakes);
         // A timer that is set too early stays so, and costs one needless turn. Under load the time
         // changes with nearly every turn, and each change would wake the timer's task.
@@ -357,11 +364,15 @@ impl Engine {
                 self.begin_term();
             }
             Input::Follow => self.step_down(),
-            Input::Tick => {}
+            Input::NoMajority if is_frozen => self.begin_outage(),
+            Input::NoMajority | Input::Tick => {}
             Input::Inspect(inspect) => inspect(self),
             Input::Commands { session, commands } if !is_held => {
                 for command in commands {
                     let Role::Leading(leading) = &mut self.role else { return };
+                    if leading.outage.is_some() {
+                        return;
+                    }
                     if let Some(notes) = &mut leading.notes {
                         notes.command(session, &command);
                     }
@@ -376,10 +387,10 @@ impl Engine {
                 }
             }
             session => match &mut self.role {
-                Role::Leading(leading) => {
+                Role::Leading(leading) if leading.outage.is_none() => {
                     leading.session(&self.state_machine.ledger, is_held, session)
                 }
-                Role::Standby(_) => {
+                _ => {
                     if let Input::Open { token, mailbox, .. } = session {
                         leading::refuse(&mailbox.0, token);
                     }
@@ -418,11 +429,11 @@ impl Engine {
     /// Stops leading, if the node leads.
     fn step_down(&mut self) {
         self.commits.reset();
-        if let Role::Leading(leading) = std::mem::replace(&mut self.role, Role::Standby(None)) {
+        if let Role::Leading(mut leading) = std::mem::replace(&mut self.role, Role::Standby(None)) {
             self.leads.send_replace(false);
             self.prefilter.clear();
             self.proposed_time = self.proposed_time.max(leading.log_time());
-            leading.step_down();
+            leading.disconnect_all();
         }
     }
 
@@ -555,12 +566,8 @@ impl Engine {
 
     /// The state of the leader; `None` if this node does not lead.
     pub fn leader(&self) -> Option<Leader<'_>> {
-        match &self.role {
-            Role::Leading(leading) => {
-                Some(Leader { ledger: &self.state_machine.ledger, dispatcher: &leading.dispatcher })
-            }
-            Role::Standby(_) => None,
-        }
+        let dispatcher = &self.serving()?.dispatcher;
+        Some(Leader { ledger: &self.state_machine.ledger, dispatcher })
     }
 
     /// How long its turns took.
@@ -596,17 +603,16 @@ impl Engine {
 
     /// Publishes announcements of the broker itself, if this node leads.
     pub(crate) fn announce(&mut self, batch: &Batch) {
-        if let Role::Leading(leading) = &mut self.role {
+        if let Role::Leading(leading) = &mut self.role
+            && leading.outage.is_none()
+        {
             leading.dispatcher.announce(&self.state_machine.ledger, batch);
         }
     }
 
     /// The dispatcher, for observers who take its lists of changes; `None` if this node does not lead.
     pub(crate) fn dispatcher_mut(&mut self) -> Option<&mut Dispatcher> {
-        match &mut self.role {
-            Role::Leading(leading) => Some(&mut leading.dispatcher),
-            Role::Standby(_) => None,
-        }
+        self.serving_mut().map(|leading| &mut leading.dispatcher)
     }
 
     /// Writes what lets the log go over to a later format, if this node leads.

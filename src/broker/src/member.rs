@@ -86,7 +86,7 @@ pub struct ClusterOptions {
     pub member: MemberOptions,
     /// How the log is kept.
     pub log: RaftLogOptions,
-    /// How long a leader that has lost its majority holds what clients say, before it refuses.
+    /// How long a leader that has lost its majority holds requests, before it disconnects clients.
     pub hold: Duration,
     /// How many bytes of the log a leader keeps at most for a disaster-recovery replica that is
     /// behind.

@@ -313,6 +313,43 @@ def test_what_is_held_goes_through_when_the_majority_goes_on(cluster, queue):
     check_held(cluster, publisher, queue, sent_s, leader, term)
 
 
+def test_an_outage_without_an_election_keeps_what_is_in_memory(tmp_path):
+    """Clients are disconnected after `cluster.hold`, but the term and its dispatcher continue."""
+    with Cluster(tmp_path, {"cluster.hold": "500ms"}) as cluster:
+        leader = cluster.leader()
+        term = leader.status()["term"]
+        channel = leader.connect().channel()
+        channel.confirm_delivery()
+        for name in ("durable", "temporary"):
+            channel.queue_declare(name, durable=name == "durable")
+            for body in (b"unacknowledged", b"ready"):
+                channel.basic_publish("", name, body)
+            assert channel.basic_get(name)[2] == b"unacknowledged"
+        channel.queue_declare("exclusive", exclusive=True)
+        channel.queue_declare("other", durable=True)
+        others = [node.number for node in cluster.nodes.values() if node is not leader]
+        for _ in range(2):
+            in_doubt = raw_publisher(leader.amqp, "other")
+            held = raw_publisher(leader.amqp, "durable")
+            cluster.kill(*others)
+            in_doubt.send(rawamqp.publish(1, "", "other", b"in doubt", rawamqp.PERSISTENT))
+            # Beyond the lease.
+            time.sleep(0.6)
+            held.send(rawamqp.publish(1, "", "durable", b"refused", rawamqp.PERSISTENT))
+            assert {fate(held), fate(in_doubt)} <= {"nack", 320, "closed"}
+            eventually(lambda: not cluster.leads(leader))
+            cluster.start_nodes(*others)
+            eventually(lambda: cluster.leads(leader))
+            assert leader.status()["term"] == term
+
+        channel = leader.connect().channel()
+        channel.queue_declare("exclusive", exclusive=True)
+        for name in ("durable", "temporary"):
+            got = [channel.basic_get(name, auto_ack=True) for _ in range(3)]
+            assert [body for _, _, body in got] == [b"unacknowledged", b"ready", None]
+            assert got[0][0].redelivered
+
+
 @pytest.fixture
 def own_cluster(tmp_path):
     """For a large message, which would slow down the restarts of the shared cluster."""

@@ -215,7 +215,7 @@ impl ClientSession {
                 self.common.driver.submit_elsewhere(self.commands(vec![give_back]));
             }
         }
-        // A node that has ceased to lead has forgotten the session already.
+        // A node that has ceased to lead closes the session itself.
         if after.closed.is_some_and(|reason| reason != CloseReason::NotLeader) {
             self.common.driver.submit_elsewhere(Input::Close { session: self.id });
         }

@@ -52,14 +52,17 @@ impl Engine {
             return Err(HandOverError::SlowCommits);
         }
         self.log_watermarks();
-        let promotions = self.dispatcher_mut().ok_or(HandOverError::NotLeader)?.promotions();
+        let Role::Leading(leading) = &self.role else { return Err(HandOverError::NotLeader) };
+        let promotions = leading.dispatcher.promotions();
         match promotions {
             None if is_forced => tracing::warn!("transient messages are lost: the disks are full"),
             None => return Err(HandOverError::NoSpace),
             Some(_) => {}
         }
         for promotion in promotions.into_iter().flatten() {
-            self.dispatcher_mut().ok_or(HandOverError::NotLeader)?.promote(promotion);
+            if let Role::Leading(leading) = &mut self.role {
+                leading.dispatcher.promote(promotion);
+            }
             self.propose_enough();
         }
         self.propose(usize::MAX);

@@ -85,8 +85,10 @@ pub enum Input {
     },
     /// The node was elected, and may act as the leader for as long as the lease holds.
     Lead(Election),
-    /// The node no longer leads, or has not heard from a majority for too long.
+    /// The node no longer leads.
     Follow,
+    /// The leader has not heard from a majority for too long.
+    NoMajority,
     /// The time has come at which the engine wanted a turn.
     Tick,
     /// Something to be done with the engine between commands.
@@ -126,6 +128,7 @@ impl fmt::Debug for Input {
             Input::Apply { .. } => "Apply",
             Input::Lead(_) => "Lead",
             Input::Follow => "Follow",
+            Input::NoMajority => "NoMajority",
             Input::Tick => "Tick",
             Input::Inspect(_) => "Inspect",
         })

@@ -16,6 +16,7 @@ use isthmus_storage::EncodeEntry;
 
 use super::backpressure::HeldSessions;
 use super::log_space::LargeEntries;
+use super::outage::Outage;
 use super::{Input, Wakes};
 use crate::changes::Auditor;
 use crate::clock::ClockSource;
@@ -129,6 +130,8 @@ pub(crate) struct Leading {
     pub(super) held: Vec<Input>,
     /// Whether a handover holds the input of sessions.
     pub(super) is_flushing: bool,
+    /// Set while it refuses sessions for lack of a majority.
+    pub(super) outage: Option<Outage>,
     /// This turn's trace records, while a trace is active.
     pub(super) notes: Option<Box<Notes>>,
 }
@@ -160,6 +163,7 @@ impl Leading {
             entries_proposed: 1,
             held: Vec::new(),
             is_flushing: false,
+            outage: None,
             notes: None,
         }
     }
@@ -396,6 +400,13 @@ impl Leading {
         while self.closed.pop_front_if(|(entries, _)| *entries <= committed).is_some() {}
     }
 
+    /// Whether a closed session has requests or changes that are not committed yet.
+    pub(super) fn has_closing_sessions(&self) -> bool {
+        !self.closing.is_empty()
+            || !self.closed.is_empty()
+            || self.dispatcher.has_suspended_requests()
+    }
+
     /// Logs warnings, each time their number has doubled: one bad queue must not flood the log.
     pub(super) fn log_warnings(&mut self) {
         for warning in self.dispatcher.take_warnings() {
@@ -429,9 +440,9 @@ impl Leading {
         }
     }
 
-    /// Stops leading. Held publishes were never proposed, so their publishers are told that. Then every
-    /// session ends, because the outcome of what is proposed and not committed is unknown here.
-    pub(super) fn step_down(mut self) {
+    /// Held publishes were never proposed, so their publishers are told that. Then every session ends,
+    /// because the outcome of what is proposed and not committed is unknown here. Returns the sessions.
+    pub(super) fn disconnect_all(&mut self) -> Vec<SessionId> {
         for input in std::mem::take(&mut self.held) {
             match input {
                 Input::Open { token, mailbox, .. } => refuse(&mailbox.0, token),
@@ -447,9 +458,13 @@ impl Leading {
                 _ => {}
             }
         }
-        for mailbox in self.mailboxes.values() {
+        let mut sessions = Vec::with_capacity(self.mailboxes.len());
+        for (session, mailbox) in std::mem::take(&mut self.mailboxes) {
             mailbox.send(Event::Closed(CloseReason::NotLeader));
+            sessions.push(session);
+            self.closing.push((session, mailbox));
         }
+        sessions
     }
 }
 

@@ -7,6 +7,7 @@ use isthmus_core::FORMAT_5;
 use isthmus_model::{CommandError, NOT_YET, Time};
 use tokio::time::{Instant, sleep};
 
+use super::leading::Leading;
 use super::{Engine, Input, Role};
 use crate::Broker;
 use crate::clock::{
@@ -43,10 +44,7 @@ pub(crate) async fn keep_time(driver: Weak<dyn Driver>) {
 impl Engine {
     /// The log time of the current turn, in which messages age; `None` unless this node leads.
     pub fn log_time(&self) -> Option<Time> {
-        match &self.role {
-            Role::Leading(leading) => Some(leading.log_time()),
-            Role::Standby(_) => None,
-        }
+        self.serving().map(Leading::log_time)
     }
 
     /// Whether a new term could leave log time behind without being able to log that. The next
@@ -127,6 +125,9 @@ impl Engine {
     /// Proposes a correction if one is needed; returns the offset that it removes.
     fn correct_time(&mut self) -> Result<i64, CommandError> {
         let Role::Leading(leading) = &mut self.role else { return Err(CommandError::NotLeader) };
+        if leading.outage.is_some() {
+            return Err(CommandError::NotLeader);
+        }
         if self.state_machine.ledger.format() < FORMAT_5 {
             let message = format!("log time cannot be corrected yet: {NOT_YET}");
             return Err(CommandError::FeatureNeedsUpgrade(message));

@@ -14,8 +14,7 @@ use crate::clock::ClockComparer;
 use crate::driver::Driver;
 use crate::engine::{Election, Input};
 
-/// After how long a node leads again in a term in which it has ceased to: a proposal was refused,
-/// or no majority had answered.
+/// How soon a node leads again in the same term after a proposal was refused.
 const LEAD_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// How long a drain waits for the last proposals to be committed.
@@ -78,7 +77,11 @@ pub(super) async fn lead(
         } else if barrier.is_closed() {
             tracing::info!(term, "this node is no longer the leader: it is handing over");
         } else {
-            tracing::warn!(term, "this node is no longer the leader: {why}");
+            tracing::warn!(
+                term,
+                "this node is no longer the leader: {why}. Non-durable queues, and transient \
+                 messages that were not stored, are lost"
+            );
         }
         drop(engine);
         let is_over =
@@ -143,7 +146,13 @@ async fn watch_over(
                             driver.submit(Input::Tick);
                         }
                     }
-                    Some(at) if at.elapsed() >= hold => return "no majority has responded",
+                    // Repeated, because the engine ignores it if the lease has held for a moment.
+                    Some(at) if at.elapsed() >= hold => {
+                        lost_at = Some(Instant::now());
+                        if let Some(driver) = driver.upgrade() {
+                            driver.submit(Input::NoMajority);
+                        }
+                    }
                     _ => {}
                 }
             }

@@ -51,6 +51,7 @@ settings! {
         /// not heard from a majority for 0.8 times this long holds all client requests.
         election_timeout: TimeSpan = "500ms", range("100ms"..="1m");
         /// How long client requests are held while there is no leader, before they are rejected.
+        /// A leader that has had no majority for this long also disconnects its clients.
         hold: TimeSpan = "5s", range("0s"..="1m");
         /// How standbys handle clients: "pass_through" to the leader, or "refuse".
         standby_clients: StandbyClients = "pass_through";

@@ -1,0 +1,86 @@
+//! A leader that has had no majority for `cluster.hold` (ADR 7).
+//!
+//! To clients and services, it is no longer the leader. But it keeps its dispatcher, and with it the
+//! transient messages, in case the majority returns without an election.
+
+use isthmus_model::SessionId;
+use isthmus_model::presence::Disconnect;
+
+use super::leading::Leading;
+use super::{Engine, Input, Role};
+
+/// Lasts until the lease holds again and the disconnected sessions have been cleaned up.
+pub(super) struct Outage {
+    /// The dispatcher still has these sessions, because it executes nothing without the lease.
+    disconnected: Vec<SessionId>,
+    /// Whether the lease has held again.
+    has_majority: bool,
+}
+
+impl Engine {
+    /// The leader's state, unless this node refuses clients.
+    pub(super) fn serving(&self) -> Option<&Leading> {
+        match &self.role {
+            Role::Leading(leading) if leading.outage.is_none() => Some(leading),
+            _ => None,
+        }
+    }
+
+    /// See [`Engine::serving`].
+    pub(super) fn serving_mut(&mut self) -> Option<&mut Leading> {
+        match &mut self.role {
+            Role::Leading(leading) if leading.outage.is_none() => Some(leading),
+            _ => None,
+        }
+    }
+
+    /// Disconnects all sessions, and refuses new ones. Only for a turn without the lease, which
+    /// delivers nothing to them.
+    pub(super) fn begin_outage(&mut self) {
+        let Role::Leading(leading) = &mut self.role else { return };
+        // A missing majority is not a stalled commit, for which the node would rank as failed.
+        self.commits.reset();
+        if let Some(outage) = &mut leading.outage {
+            outage.has_majority = false;
+            return;
+        }
+        tracing::warn!(
+            "no majority has responded for cluster.hold: disconnecting clients. Transient messages \
+             and non-durable queues are kept unless there is an election"
+        );
+        self.leads.send_replace(false);
+        leading.outage =
+            Some(Outage { disconnected: leading.disconnect_all(), has_majority: false });
+    }
+
+    /// Closes the disconnected sessions. To be called in each turn with the lease, before dispatching.
+    pub(super) fn clean_up_outage(&mut self) {
+        let Role::Leading(leading) = &mut self.role else { return };
+        let Some(outage) = &mut leading.outage else { return };
+        // The entries from before the outage are timed again.
+        if !std::mem::replace(&mut outage.has_majority, true) {
+            self.commits.reset();
+            leading.in_flight.iter().for_each(|(.., bytes)| self.commits.proposed(*bytes));
+        }
+        for session in std::mem::take(&mut outage.disconnected) {
+            let Role::Leading(leading) = &mut self.role else { return };
+            // As for the clients of a failed standby: wills wait, and nothing is dead-lettered.
+            let input =
+                Input::Disconnect { session, reason: Disconnect::Interrupted, closes: true };
+            leading.session(&self.state_machine.ledger, false, input);
+            self.propose_enough();
+        }
+    }
+
+    /// Serves clients again once all that the old sessions began is committed. Services rely on that
+    /// when they read their state, as after an election. To be called at the end of those turns.
+    pub(super) fn end_outage(&mut self) {
+        let Role::Leading(leading) = &mut self.role else { return };
+        if leading.outage.is_none() || leading.has_closing_sessions() {
+            return;
+        }
+        leading.outage = None;
+        tracing::info!("a majority has responded: serving clients again in the same term");
+        self.leads.send_replace(true);
+    }
+}
