@@ -26,7 +26,7 @@ use isthmus_cluster::member::{
     ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, Point, Role, RoleState,
     StateMachine,
 };
-use isthmus_cluster::peer::{Fitness, Network, Problem};
+use isthmus_cluster::peer::{Network, Problem};
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
 use isthmus_core::Ledger;
 use isthmus_storage::threads::Threads;
@@ -44,7 +44,9 @@ use self::readiness::Readiness;
 use self::repair::position::Position;
 use self::repair::start::Findings;
 use self::repair::{Damage, Repair};
-use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
+use self::succession::{
+    best, can_hand_over, is_heard, is_near, objection, other_voters, others_have_majority,
+};
 use self::supervisor::supervise;
 use crate::backup::hold;
 use crate::barrier::Barrier;
@@ -260,7 +262,7 @@ impl Membership {
         if !is_replaced {
             return heir;
         }
-        let is_working = self.member.health().own().fitness() >= Fitness::Degraded;
+        let is_working = can_hand_over(&self.member.health().own());
         let _closed = if is_working { Some(self.barrier.close(is_leaving).await?) } else { None };
         let chosen = heir?;
         // Chosen again, because it may have failed meanwhile.

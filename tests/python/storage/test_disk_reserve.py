@@ -140,6 +140,27 @@ def test_publishers_are_blocked_before_a_majority_is_full(
         assert len(cluster.running) == 3
 
 
+@pytest.mark.parametrize("stops", [False, True])
+def test_a_leader_with_a_full_disk_stores_transient_messages(
+    tmp_path: Path, small_disk: Disks, stops: bool
+) -> None:
+    disks = [small_disk(96) for _ in range(3)]
+    with cluster_on(tmp_path, disks) as cluster:
+        full, *others = cluster.nodes.values()
+        channel = channel_of(full)
+        channel.queue_declare("transient", durable=True)
+        for _ in range(200):
+            channel.basic_publish("", "transient", bytes(1000))
+        with disks[0].filled():
+            words(full, "the disk is full")
+            if stops:
+                assert full.stop() == 0
+            else:
+                words(full, "stepping down: full disk")
+            channel = channel_of(cluster.leader(among=others))
+            assert channel.queue_declare("transient", passive=True).method.message_count == 200
+
+
 def test_a_message_that_no_majority_can_store_is_refused(tmp_path: Path, small_disk: Disks) -> None:
     with cluster_on(tmp_path, [small_disk(size) for size in (512, 32, 32)]) as cluster:
         leader = cluster.nodes[1]

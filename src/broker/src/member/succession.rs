@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isthmus_cluster::member::{ClusterStatus, Member, MemberId, PeerStatus, Role};
-use isthmus_cluster::peer::{Fitness, Problem};
+use isthmus_cluster::peer::{Condition, Fitness, Problem};
 
 /// How many entries the next leader may lack: those that are in flight under load.
 const LAG_MAX: u64 = 64;
@@ -45,6 +45,11 @@ pub(super) fn fitness(member: &Member, id: MemberId) -> Fitness {
         None if member.runs_earlier_release(id) => Fitness::Degraded,
         None => Fitness::Failed,
     }
+}
+
+/// Whether a leader can still commit the entries of a handover. A full disk has its reserve for that.
+pub(super) fn can_hand_over(own: &Condition) -> bool {
+    own.fitness() >= Fitness::Degraded || own.problems().next() == Some(Problem::FullDisk)
 }
 
 /// Whether `peer` would acknowledge a new entry without first catching up.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::readiness::Readiness;
 use super::succession::{
-    best, fitness, is_heard, is_in_sync, is_near, other_voters, others_have_majority,
+    best, can_hand_over, fitness, is_heard, is_in_sync, is_near, other_voters, others_have_majority,
 };
 use crate::barrier::Barrier;
 use crate::clock::{Clocks, distance};
@@ -157,13 +157,13 @@ impl Supervisor {
     }
 
     async fn step_down(&mut self, term: u64, successor: MemberId, problem: Problem) {
-        let fitness = self.member.health().own().fitness();
-        if fitness >= Fitness::Degraded && self.barrier.is_closed() {
+        let own = self.member.health().own();
+        if can_hand_over(&own) && self.barrier.is_closed() {
             return;
         }
         tracing::warn!(successor = successor.node(), "this node is stepping down: {problem}");
         self.confirmations = 0;
-        if fitness >= Fitness::Degraded {
+        if can_hand_over(&own) {
             // In the background, so that this node still escapes at once if it fails meanwhile.
             let (barrier, member) = (self.barrier.clone(), self.member.clone());
             let handover = async move {
@@ -175,7 +175,7 @@ impl Supervisor {
             isthmus_tasks::reported("leader-transfer", handover).spawn_on(&self.engine_runtime);
             return;
         }
-        if fitness == Fitness::Failed {
+        if own.fitness() == Fitness::Failed {
             let pause = self.election_timeout * DEFERRAL_IF_FAILED;
             self.member.suspend_replication(term, self.election_timeout, pause);
         }
