@@ -118,7 +118,7 @@ groups:
         for: 15m
         labels: *by_severity
         annotations:
-          summary: "Nodes whose settings differ from the leader's: {{ $value }}"
+          summary: "Nodes whose settings differ from the leader's, or whose node list is incomplete: {{ $value }}"
           description: *details
       - alert: IsthmusTaskFailed
         expr: isthmus_findings{kind="task_failed", severity!="note"} > 0

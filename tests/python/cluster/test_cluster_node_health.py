@@ -59,6 +59,18 @@ def test_a_standbys_files_limits_and_settings_become_findings(tmp_path):
         eventually(lambda: not findings(leader, "reload_failed"), PATIENCE_S)
 
 
+def test_a_node_that_would_form_a_second_cluster_is_reported(tmp_path):
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
+        cluster.transfer(1)
+        node = cluster.nodes[3]
+        node.stop()
+        node.settings["cluster.nodes"] = f'["3@{cluster.peer_address(3)}"]'
+        cluster.heal()
+        wait_for(cluster.leader(), "settings_differ", "isthmus-3@", "lists only itself")
+        wait_for(cluster.transfer(3), "settings_differ", "isthmus-3@", "lists only itself")
+        assert len(findings(node, "settings_differ")) == 1
+
+
 def test_expired_certificates_are_noticed_while_old_connections_work(tmp_path):
     with ShimmedCluster(tmp_path, STABLE_LEADER, own_settings=with_tls(tmp_path)) as cluster:
         leader = cluster.leader()

@@ -30,6 +30,8 @@ pub struct NodeReport {
     pub signing_key_ids: BTreeSet<String>,
     /// Why it cannot refresh those keys.
     pub signing_key_error: Option<String>,
+    /// Its `cluster.nodes` names no other node.
+    pub lists_only_itself: bool,
     /// The tasks that have panicked recently, with their totals since the start.
     pub failed_tasks: BTreeMap<String, u64>,
     /// Digests of the settings that must agree, by key. They are comparable within one release.

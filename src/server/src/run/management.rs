@@ -63,6 +63,7 @@ impl Management {
             tls: tls.cloned(),
             peers: peers.map(|peers| Arc::clone(peers.certificates())),
             settings: agreement::digests(config),
+            lists_only_itself: config.cluster.nodes.0.len() == 1,
             broker: OnceLock::new(),
             traces: OnceLock::new(),
         };
@@ -184,6 +185,7 @@ struct Stats {
     /// `None` for a node that is in no cluster.
     peers: Option<Arc<Certificates>>,
     settings: BTreeMap<String, u32>,
+    lists_only_itself: bool,
     broker: OnceLock<Broker>,
     /// Empty if messages are not traced.
     traces: OnceLock<Arc<Outbox>>,
@@ -215,6 +217,7 @@ impl Metrics for Stats {
             connections: (self.connections.open() as u64, self.connections_max),
             free_bytes: self.alarms.stats().disk_free_bytes,
             settings,
+            lists_only_itself: self.lists_only_itself,
             ..NodeReport::default()
         }
     }

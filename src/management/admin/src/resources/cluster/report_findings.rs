@@ -69,9 +69,15 @@ pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiErro
     let mut found = of_node(own, refuses_cas);
     let Some(membership) = api.broker()?.membership() else { return Ok(found) };
     let status = membership.status();
+    let has_other_voters = status.peers.iter().filter(|peer| peer.is_established_voter).count() > 1;
     for peer in &status.peers {
         let name = name_of(&status, peer);
-        let Some(report) = membership.member().health().node_report(peer.peer.id) else { continue };
+        let report = membership.member().health().node_report(peer.peer.id);
+        let known = if peer.peer.id == status.id { Some(own) } else { report.as_ref() };
+        if has_other_voters && peer.is_voter && known.is_some_and(|it| it.lists_only_itself) {
+            found.push(short_node_list(&name));
+        }
+        let Some(report) = report else { continue };
         let mut findings = of_node(&report, refuses_cas);
         findings.extend(report.signing_key_error.as_deref().map(backend_findings::of_standby));
         // A replica's site may differ on purpose.
@@ -241,6 +247,18 @@ fn settings(leader: &BTreeMap<String, u32>, other: &BTreeMap<String, u32>) -> Op
         "Use the same values on all nodes, and restart those that you change.",
     );
     (!keys.is_empty()).then(|| finding.after(GRACE))
+}
+
+fn short_node_list(name: &str) -> Finding {
+    let finding = Finding::new(
+        Kind::SettingsDiffer,
+        About::Node(Some(name.to_owned())),
+        format!("Node {name} lists only itself in cluster.nodes"),
+        "If it loses its data, it will not rejoin. It will form a second cluster, create the \
+         default user and accept messages.",
+        "Add the other nodes to its cluster.nodes, and restart it.",
+    );
+    finding.after(GRACE)
 }
 
 #[cfg(test)]
