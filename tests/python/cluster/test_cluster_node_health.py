@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from cluster import STABLE_LEADER, Cluster
+from cluster import STABLE_LEADER, Cluster, words
 from faults import ShimmedCluster
 from helpers import eventually
 from rawmqtt import connect_packet
@@ -21,9 +21,9 @@ def findings(node, kind):
     return [f"{one['title']}. {one['reason']}" for one in found if one["kind"] == kind]
 
 
-def wait_for(node, kind, *words):
+def wait_for(node, kind, *parts):
     def is_reported():
-        return any(all(word in text for word in words) for text in findings(node, kind))
+        return any(all(part in text for part in parts) for text in findings(node, kind))
 
     eventually(is_reported, PATIENCE_S)
 
@@ -69,6 +69,20 @@ def test_a_node_that_would_form_a_second_cluster_is_reported(tmp_path):
         wait_for(cluster.leader(), "settings_differ", "isthmus-3@", "lists only itself")
         wait_for(cluster.transfer(3), "settings_differ", "isthmus-3@", "lists only itself")
         assert len(findings(node, "settings_differ")) == 1
+
+
+def test_a_replaced_member_says_why_it_is_refused(tmp_path):
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
+        node, old_volume = cluster.standby(), tmp_path / "old"
+        node.stop()
+        node.data_dir.rename(old_volume)
+        cluster.start_nodes(node.number)
+        cluster.wait_whole(voters=3)
+        node.stop()
+        node.data_dir.rename(tmp_path / "new")
+        old_volume.rename(node.data_dir)
+        node.start()
+        words(node, "has been replaced", "empty its data directory")
 
 
 def test_expired_certificates_are_noticed_while_old_connections_work(tmp_path):

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_broker::Broker;
 use isthmus_broker::cluster::member::{
     ClusterStatus, Drain, Member, MemberAddress, PeerStatus, Role,
 };
 use isthmus_broker::cluster::peer::{Dialer, MemberId};
+use isthmus_broker::{Broker, NotReady};
 use tokio::time::Instant;
 
 use super::control::{Answer, Question, ask};
@@ -49,7 +49,10 @@ pub(crate) async fn follow(peers: Arc<Peers>, broker: Broker) {
     loop {
         let is_leading = *leads.borrow_and_update();
         let now = role_state.borrow_and_update().clone();
-        let is_led = is_leading || (now.leader.is_some() && now.role != Role::Leader);
+        // A node remembers its last leader, also if the others now refuse it.
+        let has_contact = membership.readiness() != Err(NotReady::NoLeader);
+        let is_led =
+            is_leading || (now.leader.is_some() && now.role != Role::Leader && has_contact);
         let status = member.status();
         // A drained leader still replicates.
         let replicates = is_leading || (now.role == Role::Leader && now.drain != Drain::Off);
@@ -59,8 +62,15 @@ pub(crate) async fn follow(peers: Arc<Peers>, broker: Broker) {
             say_at = Instant::now() + SAY_AFTER;
         } else if Instant::now() >= say_at {
             say_at = Instant::now() + SAY_EVERY;
+            let what = match (is_led, &now.leader) {
+                (true, _) => "a member is not following the leader",
+                (false, Some(_)) if !has_contact => {
+                    "the cluster has no leader that this node can reach"
+                }
+                (false, _) => "the cluster has no leader",
+            };
             // In the background: changes of leadership must be reported at once.
-            isthmus_tasks::reported("peer-request", say_why(peers.dialer.clone(), missed, is_led))
+            isthmus_tasks::reported("peer-request", say_why(peers.dialer.clone(), missed, what))
                 .spawn();
         }
         for peer in &status.peers {
@@ -202,10 +212,8 @@ fn missed(status: &ClusterStatus, is_leading: bool, is_led: bool) -> Vec<MemberA
 }
 
 /// Logs why members are missing, by their answers.
-async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
+async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, what: &'static str) {
     let own = dialer.local().directory.own();
-    let what =
-        if is_led { "a member is not following the leader" } else { "the cluster has no leader" };
     for MemberAddress { id, addr } in missed {
         let asked = tokio::time::timeout(TIMEOUT, ask(&dialer, &addr, &Question::Hello)).await;
         let says = match asked {
