@@ -138,6 +138,7 @@ def test_a_leader_with_a_hanging_disk_steps_down(tmp_path: Path) -> None:
             wait_confirms(confirmed)
         wait_unready(old, "disk is hanging")
         wait_finding(new, "disk_slow")
+        eventually(lambda: "is not replicating" in str(get(new, "/api/findings")), PATIENCE_S)
         assert "hanging disk" in new.cli("status")[1]
         assert ["hanging disk"] in [node["problems"] for node in get(new, "/api/nodes")]
         assert all(map(is_critical, others))

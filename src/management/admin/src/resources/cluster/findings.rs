@@ -55,16 +55,25 @@ fn down(member: &Member, (running, all): (usize, usize), spare: usize) -> Findin
         0 => "one more failure stops the cluster".to_owned(),
         spare => format!("the cluster tolerates {}", counted(spare as u64, "more failure")),
     };
-    let finding = Finding::new(
-        Kind::NodeAway,
-        about(member),
-        format!("Node {} is down", member.name),
-        format!(
-            "The leader has not heard from it{silent}. {running} of {all} nodes are running; \
-             {outlook}."
+    let (state, reason, advice) = match member.is_reachable {
+        true => (
+            "is not replicating",
+            format!(
+                "It is running, but has not responded to replication{silent}. {running} of {all} nodes are replicating"
+            ),
+            "Check its disk, its log and the bandwidth between the nodes.",
         ),
-        "Start the node, or check the network between the nodes.",
-    );
+        false => (
+            "is down or unreachable",
+            format!(
+                "The leader has not heard from it{silent}. {running} of {all} nodes are running"
+            ),
+            "Start the node. If it is running, check its log and the network between the nodes.",
+        ),
+    };
+    let (title, reason) =
+        (format!("Node {} {state}", member.name), format!("{reason}; {outlook}."));
+    let finding = Finding::new(Kind::NodeAway, about(member), title, reason, advice);
     // A new leader has not heard from anybody yet.
     let grace = if member.silent.is_some() { Duration::ZERO } else { HEARD_WITHIN };
     finding.after(grace).graded(Severity::Warning, spare > 0 || !member.is_voter)
@@ -172,6 +181,7 @@ mod tests {
             is_voter: true,
             is_replica: false,
             is_running,
+            is_reachable: is_running,
             silent: None,
             lag: None,
             replica_lag: None,
@@ -197,6 +207,12 @@ mod tests {
         assert_eq!(kinds(true, Some(31)), [Kind::ReplicaBehind]);
         assert_eq!(kinds(true, None), [Kind::ReplicaBehind]);
         assert_eq!(kinds(false, Some(31)), [Kind::ReplicaUnreachable]);
+    }
+
+    #[test]
+    fn a_reachable_node_is_not_called_down() {
+        let slow = Member { is_reachable: true, ..voter(false) };
+        assert!(check(&[voter(true), voter(true), slow])[0].title.ends_with("is not replicating"));
     }
 
     #[test]

@@ -348,6 +348,8 @@ pub(crate) struct Member {
     pub(crate) is_voter: bool,
     pub(crate) is_replica: bool,
     pub(crate) is_running: bool,
+    /// It sends health reports, which need neither its disk nor much bandwidth. Set by [`members`].
+    pub(crate) is_reachable: bool,
     /// How long ago it last answered, if it has in this term.
     pub(crate) silent: Option<Duration>,
     /// Log entries that it lacks.
@@ -372,6 +374,7 @@ impl Member {
             replica_lag: peer.lag,
             is_running: peer.peer.id == status.id
                 || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN),
+            is_reachable: false,
             silent: peer.silent,
             lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
             alarms: alarms.filter_map(|(is_set, name)| is_set.then_some(name)).collect(),
@@ -385,8 +388,15 @@ pub(crate) async fn members(api: &Api) -> Vec<Member> {
     let Some(others) = api.others.get() else { return Vec::new() };
     let stats = others.stats().await;
     let membership = api.broker().ok().and_then(|broker| broker.membership());
-    let Some(status) = membership.map(|membership| membership.status()) else { return Vec::new() };
-    let member = |peer: &PeerStatus| Member::of(&status, peer, stats.get(&peer.peer.id.0));
+    let Some(membership) = membership else { return Vec::new() };
+    let status = membership.status();
+    let member = |peer: &PeerStatus| {
+        let report = membership.member().health().of(peer.peer.id);
+        Member {
+            is_reachable: report.is_some_and(|it| it.received.elapsed() < HEARD_WITHIN / 2),
+            ..Member::of(&status, peer, stats.get(&peer.peer.id.0))
+        }
+    };
     status.peers.iter().map(member).collect()
 }
 

@@ -33,12 +33,17 @@ pub(crate) fn check(broker: &Broker) -> Vec<Finding> {
             let running =
                 status.peers.iter().filter(|it| member.condition_of(it.peer.id).is_some());
             let failed = running.filter_map(|it| {
-                Some(format!("{} ({})", name_of(&status, it), errors.get(&it.peer.id.0)?))
+                let name = name_of(&status, it);
+                let detail = format!("{name} ({})", errors.get(&it.peer.id.0)?);
+                Some((name, detail))
             });
-            Some(Vec::from_iter(failed).join(", ")).filter(|list| !list.is_empty())
+            let (names, details): (Vec<_>, Vec<_>) = failed.unzip();
+            (!names.is_empty()).then(|| (names.join(" and "), details.join(", ")))
         };
-        found.extend(describe(&condition.connect_errors).map(|peers| connect(&name, &peers)));
-        found.extend(describe(&condition.lookup_errors).map(|peers| dns(&name, &peers)));
+        found.extend(
+            describe(&condition.connect_errors).map(|(to, peers)| connect(&name, &to, &peers)),
+        );
+        found.extend(describe(&condition.lookup_errors).map(|(_, peers)| dns(&name, &peers)));
         found.extend(disk(Some(name), &condition.progress));
     }
     found
@@ -86,11 +91,11 @@ fn network(name: &str, progress: &Progress, is_path_broken: bool) -> Option<Find
     progress.is_isolated.then(|| finding(reason, advice).after(GRACE))
 }
 
-fn connect(name: &str, peers: &str) -> Finding {
+fn connect(name: &str, to: &str, peers: &str) -> Finding {
     let finding = Finding::new(
         Kind::NodeConnect,
         About::Node(Some(name.to_owned())),
-        format!("Node {name} cannot open new connections to other nodes"),
+        format!("New connections from node {name} to {to} fail"),
         format!("The next election or restart may fail. It cannot connect to {peers}."),
         "Check the cluster certificates, firewalls and open file limits of these nodes before you \
          restart any node.",
