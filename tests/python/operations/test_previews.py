@@ -58,6 +58,20 @@ def test_a_policy_removes_what_its_preview_says(isthmus, cli, name, keys, left, 
     cli(f"policies delete {name}")
 
 
+def test_a_preview_counts_a_backlog_that_returns_to_its_ttl(isthmus, cli, name) -> None:
+    def policy(ttl_ms: int) -> str:
+        return f"policies update {name} message-ttl={ttl_ms}"
+
+    cli(f"policies create {name} ^{name}$ message-ttl=3000")
+    fill(isthmus, name, 5)
+    cli(policy(600_000))
+    eventually(lambda: [it["at_risk"] for it in cli.json(f"{policy(3000)} --dry-run")["effects"]["queues"]] == [5])
+    assert ready(cli, name) == 5
+    cli(policy(3000))
+    eventually(lambda: ready(cli, name) == 0)
+    cli(f"policies delete {name}")
+
+
 def test_a_preview_follows_dead_letters_and_counts_held_messages(isthmus, cli, name) -> None:
     def preview(keys: str) -> tuple[int, int, int]:
         created = cli.json(f"policies create {name} ^{name}$ max-length=10 {keys} --dry-run")

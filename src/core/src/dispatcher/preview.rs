@@ -116,10 +116,13 @@ impl Dispatcher {
         let over_limit =
             if overflow == Overflow::DropHead { excess(size, length_max, bytes_max) } else { 0 };
         let [old_key, new_key] = [old, new].map(|it| it.definition()?.last_value_key.as_ref());
-        let has_expired = |ms| self.ready_age(ledger, id) >= Duration::from_millis(ms);
-        let expires = !new.spares_backlog
-            && is_lower(after.message_ttl_ms, before.message_ttl_ms)
-            && after.message_ttl_ms.is_some_and(has_expired);
+        let expires = is_lower(after.message_ttl_ms, before.message_ttl_ms) && {
+            let age = self.ready_age(ledger, id);
+            let has_expired = |ms| age >= Duration::from_millis(ms);
+            after.message_ttl_ms.is_some_and(has_expired)
+                && (!new.spares_backlog
+                    || queue.shortest_arrival_ttl_ms(&self.turn, age).is_some_and(has_expired))
+        };
         let is_deleted =
             is_lower(after.expires_ms, before.expires_ms) && queue.consumers.is_empty();
         let rest = messages - over_limit;

@@ -4,6 +4,8 @@
 //! Policies reach queues some turns after their commit. So a durable queue logs the TTL that it has
 //! from a policy, and a shorter one has no effect until then, also under the next leader.
 
+use std::time::Duration;
+
 use isthmus_model::{Behaviour, QueueId, Table, Time, Value};
 
 use super::{Queue, Queues};
@@ -51,7 +53,18 @@ fn with_period(mut earlier: Vec<(Time, u64)>, until: Time, ms: u64) -> Value {
     Value::List(earlier.iter().flat_map(|(until, ms)| [until.0, *ms]).map(Value::Uint).collect())
 }
 
+/// Otherwise a message keeps the longest TTL that its queue has had since its arrival.
+fn is_by_arrival(turn: &Turn) -> bool {
+    turn.is_enabled(Behaviour::PolicyTtlBacklog) && turn.is_enabled(Behaviour::ClientDefaults)
+}
+
 impl Queue {
+    /// The shortest earlier TTL to which messages of at most this `age` can return.
+    pub(crate) fn shortest_arrival_ttl_ms(&self, turn: &Turn, age: Duration) -> Option<u64> {
+        let periods = self.earlier_ttls().iter().filter(|_| is_by_arrival(turn));
+        periods.filter(|(until, _)| turn.clock.log.since(*until) <= age).map(|(_, ms)| *ms).min()
+    }
+
     /// Whether a shorter TTL could expire anything in it.
     fn may_hold_messages(&self) -> bool {
         self.waiting().0 + self.unacked() + self.held_dead_letters().0 != 0
@@ -112,9 +125,7 @@ impl Queues {
         // If a leader failed while it raised the TTL, only the log has the earlier one.
         let before = queue.logged_ttl().or(before).unwrap_or(UNLIMITED);
         let after = queue.options().message_ttl_ms.unwrap_or(UNLIMITED);
-        // Otherwise a message keeps the longest TTL that its queue has had since its arrival.
-        let is_by_arrival = turn.is_enabled(Behaviour::PolicyTtlBacklog)
-            && turn.is_enabled(Behaviour::ClientDefaults);
+        let is_by_arrival = is_by_arrival(turn);
         let is_shorter = after < before && queue.policies().spares_backlog;
         if (is_shorter || (after > before && is_by_arrival)) && queue.may_hold_messages() {
             let mut earlier = queue.earlier_ttls().to_vec();
