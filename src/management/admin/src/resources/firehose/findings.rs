@@ -149,12 +149,15 @@ fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
                 replay_command(of, &from)
             )
         });
+        let rest = match lost {
+            0 => String::new(),
+            _ => format!("; up to {} cannot be reloaded", counted(lost, "record")),
+        };
         let reason = format!(
             "{} lacked records that it had committed, as after a failover or a restore. Reloading \
-             covers {}; up to {} cannot be reloaded.{}{}",
+             covers {}{rest}.{}{}",
             of.target,
             counted(reloaded, "record"),
-            counted(lost, "record"),
             redrive.unwrap_or_default(),
             replay.unwrap_or_default(),
         );
