@@ -61,9 +61,14 @@ behaviours! {
     ClientDefaults("client-defaults", 6):
         "All MQTT 3 clients get at most 20 unfinished QoS 2 deliveries, not only those that \
          announce a bridge. Mosquitto's bridges drop further messages. Consumers are disconnected \
-         when LDAP no longer accepts their user or password.",
-        first "switch subscribers that need more for their throughput to MQTT 5.0, and use an LDAP \
-         service account if you rotate passwords.";
+         when LDAP no longer accepts their user or password. An MQTT client whose subscription was \
+         refused is disconnected once it is allowed, so that it subscribes again. A consumer timeout \
+         closes an AMQP 0-9-1 channel instead of cancelling the consumer. When a raised or removed \
+         `message-ttl` is lowered again, queued messages return to the TTL that they arrived with. \
+         SNS keeps the messages of a subscriber that was deleted or lost its permission. A manual \
+         backup inside the data directory is refused.",
+        first "switch MQTT subscribers that need more QoS 2 throughput to 5.0, use an LDAP service \
+         account if you rotate passwords, and delete abandoned SNS subscriptions.";
     ExchangeSubscriptions("exchange-subscriptions", 5):
         "STOMP, AMQP 1.0 and JMS subscribers of exchanges other than `amq.topic` need configure, \
          write and read permissions on their queue.";
