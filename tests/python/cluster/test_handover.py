@@ -90,10 +90,7 @@ def test_the_end_of_a_standby_marks_a_prefetch_without_counting_it(tmp_path, end
         first = prefetch_with_every_protocol(standby, stack)
         assert all(first[queue] != expected[queue] for queue in expected), first
         getattr(standby, ending)()
-        again = prefetch_with_every_protocol(leader, stack)
-        if ending == "stop":
-            del again["amqp091"], expected["amqp091"]
-        assert again == expected
+        assert prefetch_with_every_protocol(leader, stack) == expected
 
 
 def test_a_transfer_waits_for_an_open_transaction(cluster):

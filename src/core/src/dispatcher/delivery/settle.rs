@@ -167,6 +167,10 @@ impl Deliverer<'_> {
     }
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
+        // An AMQP 0-9-1 session requeues its deliveries itself when a node stops.
+        if outcome == Outcome::Requeue && self.sessions.interrupted.contains(&c.holder.session) {
+            return self.requeue_interrupted(ledger, id, c);
+        }
         if matches!(outcome, Outcome::Requeue | Outcome::Nack)
             && c.holder.is_link
             && self.queues.get(id).is_some_and(|queue| queue.is_in_mesh())
