@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from from_plan import Plan
+from members import Client, numbers, until
 from moving import NewBroker
 from old_mosquitto import PersistentMosquitto, backlog, connect, import_file, mosquitto
 
@@ -36,6 +37,27 @@ def test_qos_0_is_not_queued_and_shared_subscriptions_warn(tmp_path: Path, new: 
         with connect(new) as worker:
             worker.subscribe("$share/workers/jobs")
             assert "$share/workers/jobs: a shared subscription" in new.migrate("status")
+
+
+@pytest.mark.parametrize("is_move", [True, False])
+def test_a_denied_topic_does_not_block_the_others(tmp_path: Path, new: NewBroker, is_move: bool) -> None:
+    (tmp_path / "acl").write_text("topic read #\ntopic read $SYS/#\ntopic write plant/#\nuser guest\ntopic read #\n")
+    api, name = Client(new.ports), "rollback.#" if is_move else "out"
+    with mosquitto(tmp_path, f"acl_file {tmp_path}/acl") as old, connect(old) as subscriber, connect(new) as sender:
+        subscriber.subscribe("plant/#")
+        if is_move:
+            new.migrate("prepare", "--all", "--from", old.uri)
+        else:
+            source = {"src-uri": "amqp://", "src-exchange": "amq.topic", "src-exchange-key": "#"}
+            value = source | {"dest-protocol": "mqtt", "dest-uri": old.uri}
+            api.api("PUT", "parameters/shovel/{vhost}/out", {"value": value})
+        until(lambda: api.bound_keys("amq.topic"))
+        for body in numbers(20):
+            for topic in ("cmd/x", "cmd/y", "plant/t") if body == b"0" else ("cmd/x", "plant/t"):
+                sender.publish(topic, body)
+        assert [subscriber.receive().payload for _ in range(20)] == numbers(20)
+        denied = api.take(f"bridge.{name}.dead-letters", 21)
+        assert all("Not authorized" in each.headers["x-isthmus-error"] for each in denied)
 
 
 @pytest.mark.parametrize("client_id", [None, "uplink"])

@@ -136,6 +136,7 @@ pub(crate) struct Consuming {
 }
 
 /// An MQTT broker.
+#[derive(Clone)]
 pub(crate) struct MqttServer {
     pub(crate) uris: Vec<Uri>,
     pub(crate) version: Version,

@@ -19,8 +19,13 @@ use crate::wire::longest_transfer;
 
 struct MqttDestination {
     cx: Arc<Context>,
+    server: MqttServer,
     connection: Connection,
     terms: Terms,
+    /// Whether the server has denied a topic on this connection.
+    has_denied: bool,
+    /// The routing key of the last message, if the server has accepted it on this connection.
+    accepted_key: Option<String>,
 }
 
 pub(crate) async fn open(
@@ -31,7 +36,15 @@ pub(crate) async fn open(
     if !terms.has_qos_1 {
         return Err(Failure::refused("the server has only QoS 0, so it cannot confirm messages"));
     }
-    Ok(Box::new(MqttDestination { cx: Arc::clone(cx), connection, terms }))
+    let (cx, server) = (Arc::clone(cx), server.clone());
+    Ok(Box::new(MqttDestination {
+        cx,
+        server,
+        connection,
+        terms,
+        has_denied: false,
+        accepted_key: None,
+    }))
 }
 
 fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
@@ -64,6 +77,34 @@ fn disallowed_property(message: &Message) -> Option<String> {
 }
 
 impl MqttDestination {
+    /// A denied topic must not block the others. If all may be denied, a bridge keeps its messages
+    /// and leaves the decision to isolation. A move cannot wait for that, because it must drain.
+    fn judge(&mut self, reason: ReasonCode, message: &Message) -> Verdict {
+        let (verdict, key) = (verdict(reason, message), &message.routing_key);
+        if verdict == Verdict::Accepted {
+            self.accepted_key.get_or_insert_default().clone_from(key);
+        }
+        match verdict {
+            Verdict::Retry(failure) if reason == ReasonCode::NOT_AUTHORIZED => {
+                self.has_denied = true;
+                let allows_others = self.accepted_key.take().is_some_and(|other| other != *key);
+                match allows_others || self.cx.definition.migration.is_some() {
+                    true => Verdict::Rejected(failure.text.to_string()),
+                    false => Verdict::Retry(failure),
+                }
+            }
+            verdict => verdict,
+        }
+    }
+
+    /// Mosquitto 2.0.11 closes the connection after a denial, which must not count as an outage.
+    async fn reconnect(&mut self) -> Result<(), Failure> {
+        let opened = Connection::open(&self.cx, &self.server, Role::Publisher).await;
+        (self.connection, self.terms) = opened.map_err(|it| it.caused_by(Cause::Outage))?;
+        (self.has_denied, self.accepted_key) = (false, None);
+        Ok(())
+    }
+
     /// Appends a PUBLISH and returns its verdict so far, or says why the server would never take it.
     fn write(&mut self, message: &Message, packet_id: u16) -> Result<Verdict, String> {
         let (qos, packet_id, verdict) = match qos0::applies(&self.cx, message) {
@@ -125,7 +166,7 @@ impl MqttDestination {
             });
             match answer? {
                 Some(Some((at, reason))) if verdicts.get(at) == Some(&Verdict::InDoubt) => {
-                    verdicts[at] = verdict(reason, &batch[at]);
+                    verdicts[at] = self.judge(reason, &batch[at]);
                     if matches!(verdicts[at], Verdict::Retry(_)) {
                         end = next;
                     }
@@ -151,6 +192,9 @@ impl Destination for MqttDestination {
             self.connection.wire.transfer = longest_transfer(batch);
             let result = self.publish(batch, verdicts).await;
             self.connection.wire.transfer = Duration::ZERO;
+            if self.has_denied {
+                return self.reconnect().await;
+            }
             // Without this, a message for which the server disconnects would be sent for ever.
             if let (Err(failure), true) = (&result, self.connection.was_packet_refused) {
                 Verdict::blame(verdicts, failure);
