@@ -28,7 +28,10 @@ public class OldActiveMq {
 
     public static void main(String[] arguments) throws Exception {
         BrokerService broker = BrokerFactory.createBroker("xbean:file:" + arguments[0], true);
-        broker.waitUntilStarted();
+        // With startAsync, a standby serves Jolokia too.
+        if (!broker.isStartAsync()) {
+            broker.waitUntilStarted();
+        }
 
         Configuration configuration = new Configuration(ConfigKey.AGENT_ID, "activemq");
         LogHandler log = new LogHandler() {

@@ -62,6 +62,11 @@ fn count(number: &Value, noun: &str) -> String {
 pub fn plan_running(api: &dyn Api) -> Result<Option<Plan>, Error> {
     let Some(jolokia) = Jolokia::find(api)? else { return Ok(None) };
     let origin = jolokia.origin();
+    // A standby lists no destinations. An access policy may deny the attribute.
+    let roles = jolokia.read("", "BrokerName,Slave").unwrap_or_default();
+    if !roles.is_empty() && roles.values().all(|broker| broker["Slave"] == true) {
+        return Err(Error::new(origin, "this ActiveMQ is a standby; plan the active broker"));
+    }
     let brokers = jolokia.read("", "BrokerVersion,TransportConnectors,JMSJobScheduler")?;
     let broker = match Vec::from_iter(brokers.values())[..] {
         [broker] => broker,

@@ -12,6 +12,8 @@ use super::{
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
 
+const NOT_JOLOKIA: &str = "this is not Jolokia";
+
 /// The MBeans that are read, each with its attributes.
 const READS: [(&str, &str); 7] = [
     ("destinationType=Queue,destinationName=*", "Name QueueSize MessageGroups"),
@@ -36,7 +38,7 @@ pub(in crate::migration) fn beans(response: &Json) -> Result<Vec<&Json>, String>
     match (response["status"].as_u64(), response["value"].as_object()) {
         (Some(200), Some(beans)) => Ok(beans.values().collect()),
         (Some(404), _) => Ok(Vec::new()),
-        _ => Err(text(&response["error"]).unwrap_or_else(|| "this is not Jolokia".to_owned())),
+        _ => Err(text(&response["error"]).unwrap_or_else(|| NOT_JOLOKIA.to_owned())),
     }
 }
 
@@ -164,21 +166,55 @@ fn add_stomp_destinations(survey: &mut Survey, consumers: &[&Json], clients: &Ha
     }
 }
 
-pub(in crate::migration) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
-    let requests = READS.map(|(pattern, attributes)| {
+/// A standby, or a broker that is starting or stopping, would look like an empty broker.
+fn check_active(broker: &Json) -> Result<(), String> {
+    // Jolokia's access policy may deny the attribute.
+    let Ok(brokers) = beans(broker) else { return Ok(()) };
+    if brokers.is_empty() {
+        Err("it shows no ActiveMQ broker; check that the broker runs, with useJmx=\"true\"".into())
+    } else if brokers.iter().all(|it| it["Slave"] == true) {
+        Err("this ActiveMQ is a standby, or is starting or stopping; use the active broker's URL"
+            .into())
+    } else {
+        Ok(())
+    }
+}
+
+/// Reads the attributes of the MBeans that match each pattern, from an active broker.
+pub(in crate::migration) async fn read_all(
+    api: &Management<'_>,
+    reads: &[(&str, &str)],
+) -> Result<Json, String> {
+    // Jolokia answers in order, and the broker can start or stop meanwhile.
+    let role = [("", "Slave")];
+    let requests = role.iter().chain(reads).chain(&role).map(|(pattern, attributes)| {
         json!({
             "type": "read",
             "mbean": format!("org.apache.activemq:type=Broker,brokerName=*,{pattern}").trim_end_matches(','),
             "attribute": attributes.split_whitespace().collect::<Vec<_>>(),
         })
     });
-    read(&api.ask("api/jolokia", "", Some(&json!(requests))).await?)
+    let requests = Json::from_iter(requests);
+    let response = api.ask("api/jolokia", "", Some(&requests)).await?;
+    let Json::Array(mut all) = response else {
+        return Err(text(&response["error"]).unwrap_or_else(|| NOT_JOLOKIA.to_owned()));
+    };
+    if all.len() != reads.len() + 2 {
+        return Err(NOT_JOLOKIA.to_owned());
+    }
+    check_active(&all.remove(0))?;
+    check_active(&all.remove(reads.len()))?;
+    Ok(all.into())
+}
+
+pub(in crate::migration) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
+    read(&read_all(api, &READS).await?)
 }
 
 /// Reads the responses to [`READS`].
 fn read(all: &Json) -> Result<Survey, String> {
     let mut survey = Survey::default();
-    for queue in beans(all.get(0).unwrap_or(all))? {
+    for queue in beans(&all[0])? {
         let messages = queue["QueueSize"].as_u64();
         let found = OldQueue { messages, ..OldQueue::default() };
         survey.queues.extend(text(&queue["Name"]).map(|name| (name, found)));
