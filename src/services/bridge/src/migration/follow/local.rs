@@ -8,7 +8,7 @@ use isthmus_api::migrations::following::Attention;
 use isthmus_broker::{Receivers, Topology};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::internal::Internal;
-use isthmus_model::{CommandError, Destination, QueueOptions};
+use isthmus_model::{CommandError, Destination, Lifetime, QueueDef, QueueOptions};
 
 use crate::migration::names;
 use crate::migration::subscribers::queues_of;
@@ -94,19 +94,38 @@ pub(super) fn attention(here: Receivers) -> impl Iterator<Item = Attention> {
     all.into_iter().filter(|it| it.0).map(|it| it.1)
 }
 
-/// The topics and wildcards that JMS and STOMP clients subscribe to, in ActiveMQ's notation.
-pub(super) fn subscribed_topics(topology: &Topology, vhost: &str) -> BTreeSet<String> {
-    let mut topics = BTreeSet::new();
-    for binding in topology.bindings_from(vhost, TOPIC_EXCHANGE).into_iter().flatten() {
-        if let Destination::Queue(queue) = &binding.destination
-            && Internal::of_name(queue).is_some_and(Internal::is_jms_subscription)
-            && !binding.routing_key.starts_with(ADVISORY_PREFIX)
-        {
-            let key = &*binding.routing_key;
-            topics.insert(key.strip_suffix('#').map_or_else(|| key.into(), |it| format!("{it}>")));
-        }
+/// Whether a queue holds the subscription of a client. An application's permanent queue does not,
+/// because ActiveMQ may fill its own copy from the same topic.
+fn is_subscription(def: &QueueDef) -> bool {
+    match Internal::guess(def) {
+        Some(class) => class.is_subscription() || class == Internal::Temporary,
+        None => def.auto_delete || matches!(def.lifetime, Lifetime::Exclusive(_)),
     }
-    topics
+}
+
+/// The topic or wildcard of ActiveMQ that covers a binding key.
+fn activemq_topic(key: &str) -> Option<String> {
+    // ActiveMQ has `>` only as the last word.
+    let words = key.split('.').take_while(|word| *word != "#");
+    let rest = key.split('.').any(|word| word == "#").then_some(">");
+    let topic = words.chain(rest).collect::<Vec<_>>().join(".");
+    // A comma would make a list, and `$SYS` describes the subscriber's own broker.
+    let is_local = key.is_empty()
+        || key.contains(',')
+        || key.starts_with(ADVISORY_PREFIX)
+        || key.starts_with("$SYS.");
+    (!is_local).then_some(topic)
+}
+
+/// The topics and wildcards that clients of any protocol subscribe to, in ActiveMQ's notation.
+pub(super) fn subscribed_topics(topology: &Topology, vhost: &str) -> BTreeSet<String> {
+    let subscribes =
+        |name: &str| topology.queue(vhost, name).is_ok_and(|queue| is_subscription(&queue.def));
+    let bindings = topology.bindings_from(vhost, TOPIC_EXCHANGE).into_iter().flatten();
+    bindings
+        .filter(|it| matches!(&it.destination, Destination::Queue(name) if subscribes(name)))
+        .filter_map(|it| activemq_topic(&it.routing_key))
+        .collect()
 }
 
 /// The binding keys by which clients of any protocol receive from topics.

@@ -49,9 +49,9 @@ impl Move {
 /// The subscriptions at both brokers.
 #[derive(Default)]
 pub(super) struct Topics {
-    /// The names of the moves that JMS and STOMP subscribers need.
+    /// The names of the moves that subscribers need.
     pub(super) wanted: Vec<String>,
-    /// The binding keys of the subscribers of all protocols.
+    /// The binding keys of the subscribers, and of other queues.
     subscribed: BTreeSet<String>,
     /// The moves of wildcards, with their binding keys.
     wildcards: Vec<(Key, String)>,
