@@ -61,7 +61,7 @@ def define(broker: Client, prefix: str) -> None:
         channel.queue_declare(f"{prefix}.work", durable=True, arguments=arguments)
         channel.queue_bind(f"{prefix}.work", f"{prefix}.match", "", {"x-match": "all", "n": 1})
         channel.queue_declare(f"{prefix}.replies", durable=True, auto_delete=True)
-        channel.queue_declare(f"{prefix}.expiring", durable=True, arguments={"x-expires": 600_000})
+        channel.queue_declare(f"{prefix}.expiring", durable=True, arguments={"x-expires": 50_000})
         channel.queue_bind(f"{prefix}.replies", f"{prefix}.events", "replies")
 
 

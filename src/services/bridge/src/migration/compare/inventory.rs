@@ -20,8 +20,11 @@ const OWN_PREFIXES: [&str; 2] = ["isthmus.rollback.", "isthmus.rehearsal."];
 const AMAZON_PREFIXES: [&str; 3] =
     ["monitoring-AWS-OWNED", "AWS-DEFAULT-POLICY", "default_operator_policy_AWS_managed"];
 
-/// A queue that expires sooner counts as temporary.
-const TEMPORARY_BELOW_MS: i64 = 3_600_000;
+/// A queue without consumers that expires sooner counts as temporary.
+const TEMPORARY_BELOW_MS: i64 = 60_000;
+
+/// The same for a delay queue. Some frameworks declare one for each delay.
+const TEMPORARY_DELAY_BELOW_MS: i64 = 3_600_000;
 
 /// How RabbitMQ's management API shows a void value.
 const VOID: &str = "undefined";
@@ -165,7 +168,32 @@ fn is_internal(name: &str, arguments: &Table) -> bool {
         || purpose(arguments).is_some()
 }
 
+/// The time after which an unused queue is deleted.
+pub(super) fn expires_ms(arguments: &Table) -> Option<i64> {
+    arguments.get("x-expires").and_then(Value::as_i64)
+}
+
+fn expires_soon(arguments: &Table) -> bool {
+    let is_delay =
+        ["x-message-ttl", "x-dead-letter-exchange"].iter().all(|it| arguments.get(it).is_some());
+    let limit = if is_delay { TEMPORARY_DELAY_BELOW_MS } else { TEMPORARY_BELOW_MS };
+    expires_ms(arguments).is_some_and(|ms| ms < limit)
+}
+
 impl Inventory {
+    /// Removes the queues that expire soon and are not `consumed`, and what only serves them.
+    pub(super) fn remove_expiring_queues(&mut self, consumed: &BTreeSet<Id>) {
+        let is_temporary = |(id, object): &(&Id, &Object)| {
+            matches!(object, Object::Queue { arguments, .. } if expires_soon(arguments))
+                && !consumed.contains(*id)
+        };
+        let gone: BTreeSet<Id> =
+            self.0.iter().filter(is_temporary).map(|it| it.0.clone()).collect();
+        self.0
+            .retain(|id, _| !gone.contains(id) && !id.parents().iter().any(|it| gone.contains(it)));
+        self.remove_unbound_auto_delete_exchanges();
+    }
+
     pub(super) fn add_exchange(&mut self, name: &str, exchange: Exchange) {
         if !is_internal(name, &exchange.arguments) {
             self.0.insert(Id::Exchange(name.into()), Object::Exchange(exchange));
@@ -173,10 +201,7 @@ impl Inventory {
     }
 
     pub(super) fn add_queue(&mut self, def: &QueueDef) {
-        let expires_ms = def.arguments.get("x-expires").and_then(Value::as_i64);
-        let is_temporary = matches!(def.lifetime, Lifetime::Exclusive(_))
-            || def.auto_delete
-            || expires_ms.is_some_and(|ms| ms < TEMPORARY_BELOW_MS);
+        let is_temporary = matches!(def.lifetime, Lifetime::Exclusive(_)) || def.auto_delete;
         if !is_temporary && !is_internal(&def.name, &def.arguments) && Internal::of(def).is_none() {
             let (is_durable, arguments) =
                 (def.lifetime == Lifetime::Durable, def.arguments.clone());

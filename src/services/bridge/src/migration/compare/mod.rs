@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_api::drift::Drift;
+use isthmus_broker::Topology;
 use isthmus_model::{CommandError, Destination};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -26,7 +27,7 @@ pub(super) use self::connection::OldConnection;
 use self::copying::Failures;
 use self::differences::{Difference, How, Side};
 pub(super) use self::inventory::{BindingId, has_exact_arguments};
-use self::inventory::{Id, Inventory};
+use self::inventory::{Id, Inventory, expires_ms};
 pub(super) use self::rabbitmq::binding;
 use self::retries::{Routes, Targets};
 use super::fingerprints::Fingerprints;
@@ -191,15 +192,31 @@ impl Comparisons {
 }
 
 impl Bridges {
+    /// This broker's queues with `x-expires` that have consumers.
+    async fn consumed_expiring_queues(&self, topology: &Topology, vhost: &str) -> Vec<Id> {
+        let all = topology.queues(vhost).unwrap_or_default().into_iter();
+        let expiring = all.filter(|it| expires_ms(&it.def.arguments).is_some());
+        let mut queues: Vec<_> = expiring.map(|it| (it.id, Arc::clone(&it.def.name))).collect();
+        let consumed = self.shared.broker.inspect(move |leader| {
+            let dispatcher = leader.dispatcher();
+            queues.retain(|it| dispatcher.receivers_of(it.0).is_some_and(|it| it.consumers > 0));
+            queues
+        });
+        consumed.await.into_iter().flatten().map(|it| Id::Queue(it.1)).collect()
+    }
+
     async fn compare(&self, pair: &Pair<'_>) -> Result<Comparison, String> {
         let (Pair { cx, vhost, old_vhost }, began) = (*pair, Instant::now());
         let uri = pair.management().ok_or("the move has no management URL (--management)")?;
         let failed = |problem| format!("the management API at {uri}: {problem}");
         let api = Management::new(&cx.shared, &cx.vhost, uri).map_err(failed)?;
+        // The queues with `x-expires` that have consumers at either broker.
+        let mut consumed = BTreeSet::new();
         let (mut old, routes) = if pair.is_activemq() {
             (activemq::inventory(&api).await.map_err(failed)?, Routes::default())
         } else {
             let listed = rabbitmq::read(&api, old_vhost).await.map_err(failed)?;
+            consumed.extend(rabbitmq::consumed_expiring_queues(&listed));
             (rabbitmq::inventory(&listed), Routes::of(&listed))
         };
         let settings = match pair.is_activemq() {
@@ -212,6 +229,12 @@ impl Bridges {
         let (topology, clients) =
             snapshot.await.ok_or_else(|| CommandError::NotLeader.to_string())?;
         let mut here = here::inventory(&topology, vhost);
+        consumed.extend(self.consumed_expiring_queues(&topology, vhost).await);
+        old.remove_expiring_queues(&consumed);
+        here.remove_expiring_queues(&consumed);
+        // An unused copy expires. That is no deletion, so it is copied again for a consumer.
+        let mut expired = consumed;
+        expired.retain(|id| !old.0.contains_key(id) || !here.0.contains_key(id));
         match settings {
             None => here::keep_jms_queues(&mut here),
             Some(Ok(())) => {
@@ -236,6 +259,9 @@ impl Bridges {
             transient.clear();
         }
         let was_at_both = |id: &Id| {
+            if expired.contains(id) || id.parents().iter().any(|it| expired.contains(it)) {
+                return false;
+            }
             transient.contains(id) || id.stored_name().is_some_and(|it| shared.get(&it).is_some())
         };
         Ok(Comparison {

@@ -94,6 +94,13 @@ pub(super) fn inventory(listed: &Listed) -> Inventory {
     all
 }
 
+/// The queues with `x-expires` that have consumers.
+pub(super) fn consumed_expiring_queues(listed: &Listed) -> impl Iterator<Item = Id> {
+    let expiring = listed.queues.iter().filter(|it| it["arguments"]["x-expires"].is_number());
+    let consumed = expiring.filter(|it| it["consumers"].as_u64() > Some(0));
+    consumed.map(|it| Id::Queue(text(it, "name").into()))
+}
+
 /// The time for which all its nodes have been running; zero while one is down or starting.
 pub(super) async fn uptime(api: &Management<'_>) -> Result<Duration, String> {
     let nodes = list(api, "nodes?columns=running,uptime").await?;
