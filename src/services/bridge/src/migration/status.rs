@@ -18,7 +18,7 @@ use super::tally::Tally;
 use super::{Kind, Leg, Move, bridge_name, names, topics, warnings};
 use crate::definition::Uri;
 use crate::end::Failure;
-use crate::local::scheduled::may_arrive;
+use crate::local::scheduled::{may_arrive, may_get_retries};
 use crate::meter::{State, Stats};
 use crate::remote::Trust;
 use crate::stored::Key;
@@ -65,7 +65,7 @@ impl Leg {
         taken() == before
     }
 
-    fn totals(&self) -> MoveTotals {
+    pub(super) fn totals(&self) -> MoveTotals {
         MoveTotals {
             bridge: self.key.name.to_string(),
             dead_letter_queue: self.definition.dead_letter_queue.clone(),
@@ -302,6 +302,12 @@ impl Bridges {
                 let scheduled = may_arrive(&self.shared.broker, &each.forward.key.vhost, queue);
                 if scheduled.await.unwrap_or(true) {
                     return Some("scheduled messages may still arrive here".to_owned());
+                }
+                let retried = may_get_retries(&self.shared.broker, &each.forward.key.vhost, queue);
+                if retried.await.unwrap_or(true) {
+                    return Some(
+                        "a retry queue here has messages that may return to it".to_owned(),
+                    );
                 }
                 // The bridge back is one, unless it has yielded.
                 let own = u32::from(!leg.meter.lock().is_yielding);

@@ -36,13 +36,9 @@ impl Bridges {
         migration: &Migration,
     ) -> Result<FinishMigrationResult, CommandError> {
         let moves = self.moves_of(migration);
-        let queues: Vec<_> = moves.iter().filter(|each| each.kind() == Kind::Queue).collect();
-        let is_rolled_back = |it: &Move| migration.is_manual(&it.id()) && it.rollback().is_some();
-        if !queues.is_empty() && queues.iter().copied().all(is_rolled_back) {
-            for each in queues {
-                if let Some(reason) = self.why_unfinished(each).await {
-                    return Err(refused(&format!("{}: {reason}", each.name)));
-                }
+        if migration.is_abandoned(&moves) {
+            if let Some(reason) = self.why_not_abandoned(&moves).await? {
+                return Err(refused(&reason));
             }
             return Ok(FinishMigrationResult { finished: true, ..Default::default() });
         }
@@ -91,10 +87,13 @@ impl Bridges {
             // If this is interrupted, the follower defines the deleted moves again.
             for each in self.moves_of(&migration) {
                 let vhost = &*each.forward.key.vhost;
+                let acting = Acting { bridges: self, user, operator, vhost };
                 if is_checked {
                     self.remember_finished(&each, is_forced).await?;
+                    acting.delete(&each).await?;
+                } else {
+                    acting.retire(&each).await?;
                 }
-                Acting { bridges: self, user, operator, vhost }.delete(&each).await?;
             }
             if migration.is_activemq {
                 self.hold_subscriptions(&migration.vhost, Hold::Followed, &[]).await?;

@@ -3,6 +3,7 @@
 //! Only the [`Migration`] is stored. Directions are those of the moves' bridges, and what was
 //! observed begins anew with each term.
 
+mod abandon;
 mod cautions;
 mod finish;
 mod limits;
