@@ -7,6 +7,7 @@ import pytest
 from members import Client, Member, numbers, until
 from moving import Commands, NewBroker
 from old_activemq import XML, OldActiveMq
+from rawmqtt import Mqtt
 from rawstomp import Stomp
 from test_follow import consuming, wait_row
 from with_rabbitmq import RabbitMq
@@ -38,7 +39,8 @@ def test_rabbitmq_consumers_are_told_from_moves(rabbitmq, new):
     management = f"http://guest@127.0.0.1:{old.ports['http']}"
     # The move's AMQP 1.0 link is listed like that of an application.
     reading = ["--option", "migration-protocol=auto"]
-    cli.migrate("start", "--from", old.uri(), "--management", management, "--hold", "2s", *reading)
+    said = cli.migrate("start", "--from", old.uri(), "--management", management, "--hold", "2s", *reading)
+    assert "another broker" not in said
     wait_row(new, "ledger", attention=["single-active"])
     with old.channel() as channel:
         until(lambda: channel.basic_get("polled") and wait_row(new, "polled")["attention"] == ["polling"], within_s=60)
@@ -156,3 +158,42 @@ def test_activemq_topic_moves_are_replaced_limited_and_deleted(tmp_path):
             until(moves, lambda names: names == ["topic://prices.>"], 60)
             until(lambda: len(old.read("DurableTopicSubscribers")) == 1)
             assert old.read("InactiveDurableTopicSubscribers") == []
+
+
+def test_activemq_topics_reach_subscribers_of_every_protocol(tmp_path):
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new") as new:
+        api, management = Client(new.ports), old.jolokia.replace("//", "//admin:admin@")
+        assert "another broker" not in new.migrate("start", "--from", old.url, "--management", management)
+        with Mqtt(new.ports["mqtt"], version=4) as device, api.channel() as channel:
+            for topics in ("cmd/a", "$share/group/jobs/+", "$SYS/unused/#"):
+                device.subscribe(topics)
+            queue = channel.queue_declare("", exclusive=True).method.queue
+            channel.queue_bind(queue, "amq.topic", "logs.#.error")
+            names = {"topic://cmd.a", "topic://jobs.*", "topic://logs.>"}
+            until(lambda: {it["name"] for it in api.api("GET", "migrations") if it["state"] == "prepared"} == names)
+            for topic in ("cmd.a", "jobs.1", "logs.a.b.error"):
+                send(old.stomp_port, f"/topic/{topic}", [topic.encode()])
+            assert {device.receive().payload for _ in range(2)} == {b"cmd.a", b"jobs.1"}
+            assert until(lambda: channel.basic_get(queue)[2]) == b"logs.a.b.error"
+
+            device.subscribe("#")
+            until(lambda: [it["name"] for it in api.api("GET", "migrations")] == ["topic://>"], within_s=60)
+            send(old.stomp_port, "/topic/other", [b"other"])
+            assert device.receive().payload == b"other"
+            assert device.receives_nothing(2)
+            new.migrate("rollback", "--all")
+            assert "still connected" in new.migrate("finish", status=1)
+        until(lambda: api.ask("POST", "migration/finish", {})[0] == 200)
+        assert api.api("GET", "migration")["state"] == "finished"
+
+
+def test_an_activemq_standby_is_not_read_as_an_empty_broker(tmp_path):
+    xml = XML.replace("${activemq.data}/kahadb", str(tmp_path / "store"))
+    with (
+        OldActiveMq(tmp_path / "active", xml) as active,
+        OldActiveMq(tmp_path / "standby", xml.replace("schedulerSupport", "startAsync")) as standby,
+        NewBroker(tmp_path / "new") as new,
+    ):
+        source = ["--from", active.url, "--management", standby.jolokia.replace("//", "//admin:admin@")]
+        until(lambda: "is a standby" in new.migrate("start", *source, status=1), within_s=60)
+        assert "is a standby" in new.migrate("move", "--all", *source, status=1)

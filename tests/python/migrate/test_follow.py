@@ -4,11 +4,13 @@ import asyncio
 import json
 from contextlib import ExitStack, contextmanager
 
+import pika
 import pytest
 
 from members import Client, Member, numbers, until
 from moved_streams import stored
 from moving import Commands
+from rawmqtt import Mqtt
 
 
 @pytest.fixture
@@ -172,6 +174,67 @@ def test_a_migration_is_not_abandoned_with_delayed_messages(old, new):
     until(lambda: new.ask("POST", "migration/finish", {})[0] == 200)
 
 
+def test_a_migration_is_not_abandoned_with_clients_or_messages_here(old, new):
+    cli = Commands(new.ports)
+    old.declare("events", x_queue_type="stream")
+    old.publish("events", numbers(10))
+    cli.migrate("start", *source(old))
+    until(lambda: new.api("GET", "queues/{vhost}/events").get("messages") == 10)
+    cli.migrate("rollback", "--all")
+    with Mqtt(new.ports["mqtt"], client_id="device", lasts_s=3600) as device:
+        device.subscribe("alerts")
+        assert "still connected to this broker (guest at" in cli.migrate("finish", status=1)
+    delay = {"x_dead_letter_exchange": "", "x_dead_letter_routing_key": "orders"}
+    new.declare("delay", x_message_ttl=6000, x_expires=16_000, **delay)
+    new.publish("delay", [b"late"])
+    new.publish("alerts", [b"unread"], "amq.topic")
+    new.publish("events", [b"new"])
+    refusal = until(lambda: cli.migrate("finish", status=1), lambda text: "connected" not in text)
+    assert all(f"1 in '{name}" in refusal for name in ("delay", "events", "mqtt-subscription-device"))
+    assert "a retry queue here" in cli.migrate("finish", "orders", status=1)
+    old.wait_count("orders", 1)
+    new.api("DELETE", "queues/{vhost}/events")
+    Mqtt(new.ports["mqtt"], client_id="device").disconnect()
+    until(lambda: new.ask("POST", "migration/finish", {})[0] == 200)
+
+
+def test_expiring_queues_are_copied_unless_they_are_temporary(old, new):
+    old.declare("minutes", x_expires=1_800_000)
+    old.declare("unused", x_expires=50_000)
+    old.declare("delay", x_expires=1_800_000, x_message_ttl=1_000_000, x_dead_letter_exchange="")
+    old.declare("seconds", x_expires=5000)
+    old.bind("seconds", "amq.fanout")
+    with consuming(old, "seconds") as got:
+        until(lambda: old.api("GET", "queues/{vhost}/seconds")["consumers"])
+        Commands(new.ports).migrate("start", *source(old))
+        assert [new.count(name) for name in ("minutes", "unused", "delay")] == [0, None, None]
+        new.publish("", [b"1"], "amq.fanout")
+        assert until(got) == [b"1"]
+        # As if the copy had expired.
+        new.api("DELETE", "queues/{vhost}/seconds")
+        until(lambda: new.bound_keys("amq.fanout"))
+        new.publish("", [b"2"], "amq.fanout")
+        assert until(got, lambda bodies: len(bodies) == 2) == [b"1", b"2"]
+
+
+def test_missing_permissions_on_rollback_exchanges_are_reported(old, new):
+    def permit(user, write):
+        old.api("PUT", f"users/{user}", {"password": user, "tags": ""})
+        old.api("PUT", f"permissions/{{vhost}}/{user}", {"configure": ".*", "write": write, "read": ".*"})
+
+    cli, warning = Commands(new.ports), "shop: these RabbitMQ users have no write permission"
+    permit("shop", "^shop")
+    permit("reader", "^$")
+    as_reader = ["--from", old.uri().replace("guest", "reader"), *source(old)[2:]]
+    assert "user 'reader' cannot forward" in cli.migrate("start", *as_reader, "--dry-run")
+    assert f"Warning: {warning}" in cli.migrate("start", *source(old), "--hold", "1s")
+    with pika.BlockingConnection(pika.URLParameters(old.uri().replace("guest", "shop"))) as worker:
+        worker.channel().basic_consume("orders", lambda *_: None)
+        until(lambda: warning in cli.migrate("status"))
+        permit("shop", r"^shop|^isthmus\.rollback\.")
+        until(lambda: warning not in cli.migrate("status"))
+
+
 def test_a_migration_does_not_finish_before_stored_offsets_are_decided(old, new):
     cli = Commands(new.ports)
     old.declare("events", x_queue_type="stream")
@@ -208,12 +271,18 @@ def test_a_migration_continues_with_its_nodes_in_any_order(old, new):
     assert (after["from"], after["hold_seconds"]) == (before["from"], 5)
 
 
-def test_a_migration_is_checked_before_it_starts(old, new):
+def test_a_migration_is_checked_before_it_starts(old, new, tmp_path):
     cli = Commands(new.ports)
     named = ["--from", old.uri() + "/shop", *source(old)[2:]]
     assert "all of RabbitMQ's virtual hosts" in cli.migrate("start", *named, status=1)
     assert "Isthmus itself" in cli.migrate("start", *source(new), status=1)
+    assert "Isthmus itself" in cli.migrate("start", *source(old)[:2], *source(new)[2:], status=1)
+    with Member(tmp_path / "other") as other:
+        other.api("PUT", "cluster-name", {"name": "staging"})
+        mixed = cli.migrate("start", *source(old)[:2], *source(other)[2:], "--dry-run")
+        assert "another broker: its cluster is 'staging'" in mixed
     preview = cli.migrate("start", *source(old), "--dry-run")
+    assert "another broker" not in preview
     assert "queues: 1," in preview
     assert "If publishers set a shorter time to live" in preview
     queues = [{"vhost": "/", "name": f"q{n}", "durable": True} for n in range(500)]

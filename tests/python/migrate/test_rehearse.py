@@ -34,7 +34,7 @@ def test_each_queue_gets_a_verdict_and_no_message_moves(tmp_path: Path) -> None:
         assert (old.bodies("orders", 2), new.count("orders")) == ([b"1", b"2"], 0)
 
         for words, error in [
-            ([*source, here], "not the same broker"),
+            ([*source, here], "Isthmus itself"),
             (
                 ["$share/g/#", "--from", f"mqtt://127.0.0.1:{old.ports['http']}"],
                 "shared subscription",

@@ -58,7 +58,7 @@ def test_a_service_moves_before_its_consumer(old: Member, new: Member) -> None:
     cli.wait("invoices", lambda move: move["state"] == "rolled back")
 
 
-def test_finishing_everything_waits_for_the_whole_broker(old: Member, new: Member) -> None:
+def test_finishing_everything_waits_for_the_whole_broker(old: Member, new: Member, tmp_path: Path) -> None:
     def answer() -> dict:
         return new.api("GET", "old-brokers")[0]
 
@@ -66,8 +66,12 @@ def test_finishing_everything_waits_for_the_whole_broker(old: Member, new: Membe
     cli.migrate("move", "orders", "--from", old.uri())
     assert answer()["answer"] == "unknown"
     assert "--management" in cli.migrate("finish", "--all", status=1)
-    cli.migrate("move", "orders", "--from", old.uri(), "--management", management(new), "--detach")
-    assert "no connection of a move" in cli.migrate("status", "--switch-off", status=1)
+    move = ["move", "orders", "--from", old.uri(), "--detach", "--management"]
+    assert "Isthmus itself" in cli.migrate(*move, management(new), status=1)
+    with Member(tmp_path / "other") as other:
+        other.declare("orders")
+        cli.migrate(*move, management(other))
+        assert "no connection of a move" in cli.migrate("status", "--switch-off", status=1)
     cli.migrate("move", "orders", "--from", old.uri(), "--management", management(old), "--detach")
     old.api("PUT", "vhosts/shop", {})
     old.api("PUT", "permissions/shop/guest", {"configure": ".*", "write": ".*", "read": ".*"})

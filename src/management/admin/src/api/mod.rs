@@ -298,9 +298,10 @@ pub(crate) async fn set_with(
 pub(crate) fn router(api: Arc<Api>) -> Router {
     let routes = routes::router(&api).merge(object_metrics::router()).merge(jolokia::router());
     let routes = routes.merge(queries::workers::router());
-    let routes = routes.fallback(error::not_found).with_state(api);
+    let routes = routes.fallback(error::not_found).with_state(Arc::clone(&api));
     let retried = TowerToHyperService::new(routes.clone());
     let routes = routes.fallback(move |request: Request| retried.call(without_last_slash(request)));
+    let routes = routes.layer(axum::middleware::from_fn_with_state(api, request::refuse_own));
     routes.layer(axum::middleware::from_fn(request::serve))
 }
 

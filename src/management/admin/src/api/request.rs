@@ -5,13 +5,16 @@ use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::Request;
-use axum::http::{HeaderName, HeaderValue, header};
+use axum::extract::{Request, State};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use isthmus_api::migrations::following::SENDER_HEADER;
 use isthmus_broker::{Author, Client, Peer};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
+
+use super::ApiState;
 
 /// The web console sends it. Answers to the console do not ask for a password: the browser would open
 /// a dialog of its own.
@@ -60,6 +63,15 @@ pub(super) async fn serve(request: Request, next: Next) -> Response {
         headers.append(header::SET_COOKIE, cookie);
     }
     response
+}
+
+/// Refuses a request that a migration on this node meant for the old broker.
+pub(super) async fn refuse_own(State(api): ApiState, request: Request, next: Next) -> Response {
+    let is_own = request.headers().get(SENDER_HEADER).is_some_and(|sender| {
+        let own = api.broker().ok().and_then(|broker| broker.request_id_prefix().get());
+        own.is_some_and(|own| sender == HeaderValue::from(*own))
+    });
+    if is_own { StatusCode::LOOP_DETECTED.into_response() } else { next.run(request).await }
 }
 
 /// The request is of `user`.

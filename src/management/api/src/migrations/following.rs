@@ -7,6 +7,10 @@ use serde_json::json;
 use crate::common::Object;
 use crate::migrations::SwitchOff;
 
+/// Identifies the node that requests an old broker's management API. The same node responds with
+/// status 508, so that it does not mistake its own queues for the old broker's.
+pub const SENDER_HEADER: &str = "x-isthmus-migration-sender";
+
 /// The default hold time, in seconds.
 pub const HOLD_SECONDS: u64 = 30;
 

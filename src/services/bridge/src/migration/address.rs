@@ -10,7 +10,7 @@ use crate::definition::{Input, JmsSource, Output};
 use crate::message::Message;
 use crate::rabbitmq::round_trip;
 
-const ROLLBACK_PREFIX: &str = "isthmus.rollback.";
+pub(super) const ROLLBACK_PREFIX: &str = "isthmus.rollback.";
 
 /// The longest name of an exchange.
 const NAME_BYTES_MAX: usize = 255;

@@ -6,6 +6,7 @@ use isthmus_api::migrations::OldClientRole;
 use isthmus_contract::jms::{binding_key, is_pattern};
 
 use super::compare::Summary;
+use super::survey::permissions::RETRY_WARNING;
 use super::survey::{ADVISORY_PREFIX, Survey};
 use super::{Kind, Leg, Move, names, topics};
 
@@ -18,7 +19,11 @@ pub(super) fn of(moves: &[&Move], survey: &Survey) -> Vec<String> {
         let all = moves.iter().filter(|it| it.rollback().is_some_and(|back| is_wanted(it, back)));
         all.map(|it| it.name.clone()).collect::<BTreeSet<_>>()
     };
+    let forwarded = going_back(&|_, _| true);
+    let consumers = forwarded.iter().filter_map(|name| survey.clients.get(name)).flatten();
+    let users = consumers.filter_map(|it| it.user.clone());
     let all = [
+        (users.filter(|user| survey.unable_to_retry.contains(user)).collect(), RETRY_WARNING),
         (
             not_forwarded(moves, survey),
             "consumers at the old broker do not receive what is published here. `isthmus migrate \

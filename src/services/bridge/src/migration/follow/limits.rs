@@ -96,8 +96,7 @@ pub(super) async fn of_rabbitmq(
     let (vhosts, users) =
         tokio::join!(rabbitmq::list(api, "vhost-limits"), rabbitmq::list(api, "user-limits"));
     let (vhosts, users) = (or_none(vhosts), or_none(users));
-    let user =
-        migration.servers().next().and_then(|it| it.user).unwrap_or_else(|| "guest".to_owned());
+    let user = migration.old_user();
     let users = users.iter().filter(|it| it["user"] == user.as_str()).map(|it| ("user", it));
     // A negative number is no limit.
     let limits: Vec<_> = (vhosts.iter().map(|it| ("vhost", it)).chain(users))

@@ -4,6 +4,7 @@
 //! observed begins anew with each term.
 
 mod abandon;
+mod access;
 mod cautions;
 mod finish;
 mod limits;
@@ -185,7 +186,7 @@ impl Bridges {
         self.following.view.lock().queues = queues;
         old.map(|_| took).map_err(|problem| {
             format!(
-                "{problem}. Until it answers, consumers that change brokers receive nothing; to use \
+                "{problem}. Until this is fixed, consumers that change brokers receive nothing; to use \
                  another node, repeat `isthmus migrate start` with its URL (--management)"
             )
         })

@@ -182,6 +182,9 @@ impl Bridges {
             let (here, old) = self.pending_copies(&cx).await.map_err(invalid)?;
             preview.copies_here += here;
             preview.copies_old += old;
+            if *vhost == vhosts[0] {
+                preview.warnings.extend(migration.access_cautions(&cx).await.map_err(invalid)?);
+            }
         }
         Ok(preview)
     }

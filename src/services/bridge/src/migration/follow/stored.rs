@@ -126,6 +126,11 @@ impl Migration {
         self.from.iter().filter_map(move |text| Uri::parse(text, scheme).ok())
     }
 
+    /// The user that its moves log in as.
+    pub(super) fn old_user(&self) -> String {
+        self.servers().next().and_then(|it| it.user).unwrap_or_else(|| "guest".to_owned())
+    }
+
     /// The old broker's URIs for a virtual host.
     fn uris(&self, vhost: &str) -> Vec<String> {
         if self.is_activemq {

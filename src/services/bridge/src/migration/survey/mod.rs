@@ -1,6 +1,7 @@
 //! Asks the old broker's management API what it holds, and who uses it.
 
 pub(super) mod activemq;
+pub(super) mod permissions;
 pub(super) mod rabbitmq;
 mod terms;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::{Request, StatusCode, header};
+use isthmus_api::migrations::following::SENDER_HEADER;
 use isthmus_api::migrations::{OldClient, OldSubscription};
 use isthmus_outbound::HttpClient;
 use serde_json::Value as Json;
@@ -50,6 +52,8 @@ pub(super) struct Survey {
     pub(super) clients: HashMap<String, Vec<OldClient>>,
     /// Clients that have published to any exchange.
     pub(super) publishers: Vec<OldClient>,
+    /// See [`permissions::unable_to_retry`].
+    pub(super) unable_to_retry: BTreeSet<String>,
     pub(super) scheduled: Option<u64>,
     /// ActiveMQ's connections by client id, without those of bridges.
     pub(super) connections: BTreeMap<String, OldClient>,
@@ -118,6 +122,8 @@ pub(super) struct Management<'a> {
     client: HttpClient,
     uri: &'a Uri,
     login: Option<String>,
+    /// The value of [`SENDER_HEADER`].
+    sender: u64,
 }
 
 impl<'a> Management<'a> {
@@ -128,7 +134,14 @@ impl<'a> Management<'a> {
             uri.user.as_ref().map(|user| BASE64_STANDARD.encode(format!("{user}:{password}")));
         let connector = connector(&shared.network, Trust::Administrator, uri);
         let connector = connector.map_err(|failure| failure.text.to_string())?;
-        Ok(Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login })
+        let random = || u64::from_le_bytes(shared.env.random());
+        let sender = *shared.broker.request_id_prefix().get_or_init(random);
+        Ok(Management {
+            client: HttpClient::new(connector, RESPONSE_BYTES_MAX),
+            uri,
+            login,
+            sender,
+        })
     }
 
     /// A POST if there is a `body`. `path` follows that of the URI, less the `usual` part.
@@ -144,6 +157,7 @@ impl<'a> Management<'a> {
         let mut request = Request::builder()
             .method(if body.is_some() { "POST" } else { "GET" })
             .uri(format!("{origin}{separator}{base}/{usual}/{path}"))
+            .header(SENDER_HEADER, self.sender)
             // Jolokia refuses requests without it.
             .header(header::ORIGIN, &origin);
         if let Some(login) = &self.login {
@@ -159,6 +173,10 @@ impl<'a> Management<'a> {
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(format!(
                 "{status}; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD, if it has its own)"
             )),
+            StatusCode::LOOP_DETECTED => {
+                Err("this address is Isthmus itself; use the old broker's management URL"
+                    .to_owned())
+            }
             status => Err(format!("{status}; check the URI and the virtual host")),
         }
     }

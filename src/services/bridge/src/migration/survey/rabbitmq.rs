@@ -7,7 +7,7 @@ use isthmus_model::federation::PURPOSE;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
-use super::{Management, OldClient, OldQueue, Survey, is_move, text};
+use super::{Management, OldClient, OldQueue, Survey, is_move, permissions, text};
 
 /// The client behind a connection; `None` for a bridge.
 pub(in crate::migration) fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
@@ -47,10 +47,13 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
             "vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish"
         )),
     )?;
+    // Only an administrator can list them.
+    let listed = list(format!("vhosts/{vhost}/permissions")).await.unwrap_or_default();
     let connections: HashMap<_, _> =
         connections.iter().map(|it| (it["name"].as_str(), it)).collect();
     let client_of = |role, name: &Json| client(role, connections.get(&name.as_str())?);
-    let mut survey = Survey::default();
+    let mut survey =
+        Survey { unable_to_retry: permissions::unable_to_retry(&listed), ..Survey::default() };
     for queue in &queues {
         let is_temporary = queue["exclusive"] == true || queue["auto_delete"] == true;
         let found = OldQueue {
