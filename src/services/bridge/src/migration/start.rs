@@ -10,7 +10,7 @@ use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, FORMAT_4, FORMAT_5, Unrestricted, User};
 use isthmus_contract::Command;
 use isthmus_contract::jms::{
-    Destination, Setup, Step, Subscription, SubscriptionName, virtual_topic,
+    Destination, Setup, Step, Subscription, SubscriptionName, binding_key, virtual_topic,
 };
 use isthmus_model::internal::STOMP_SUBSCRIPTION_PREFIX;
 use isthmus_model::{
@@ -20,8 +20,8 @@ use serde_json::{Map, Value as Json, json};
 
 use super::actions::Acting;
 use super::definitions::{Protocol, add, with_password};
-use super::survey::{self, Product, Survey};
-use super::{Move, names};
+use super::survey::{self, ADVISORY_PREFIX, Product, Survey};
+use super::{Move, names, topics};
 use crate::context::check_access;
 use crate::definition::migration::{MANAGEMENT, NAME, RECONCILE};
 use crate::definition::{AMQP, HTTP, Input, JmsSource, Uri, declares_stream, openwire};
@@ -29,6 +29,8 @@ use crate::supervisor::Bridges;
 
 /// How ActiveMQ begins the names of the subscriptions of MQTT clients.
 const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
+
+const NO_ADVISORIES: &str = "JMSType IS NULL OR JMSType <> 'Advisory'";
 
 pub(super) struct Starting<'a> {
     pub(super) acting: Acting<'a>,
@@ -244,7 +246,23 @@ impl Starting<'_> {
         let is_plain =
             |key: &str| self.protocol != Protocol::Amqp || !super::terms::OPTIONS.contains(&key);
         keys.extend(options.clone().into_iter().filter(|(key, _)| is_plain(key)));
+        if self.protocol == Protocol::OpenWire && self.omits_advisories(name) {
+            keys.entry("src-selector").or_insert_with(|| NO_ADVISORIES.into());
+        }
         Ok(keys)
+    }
+
+    /// A wildcard such as `>` also matches ActiveMQ's advisories, which a move cannot read.
+    fn omits_advisories(&self, name: &str) -> bool {
+        let is_wide = name.strip_prefix(names::TOPIC).is_some_and(|topic| {
+            topics::overlap(&binding_key(topic), &format!("{ADVISORY_PREFIX}#"))
+        });
+        let has_selector = |found: Move| {
+            let input = &found.forward.definition.input;
+            matches!(input, Input::OpenWire(_, JmsSource::Topic(from)) if from.selector.is_some())
+        };
+        // ActiveMQ discards the backlog of a subscription whose selector changes.
+        is_wide && self.acting.find(name).is_none_or(has_selector)
     }
 
     async fn jms_ends(&self, name: &str) -> Result<Json, CommandError> {
