@@ -256,7 +256,7 @@ export interface AlertTopicInput {
   vhost: string
 }
 export interface AlertTopicStatus {
-  /** Why the last alert could not be published. */
+  /** Why alerts cannot be published, or would reach nobody. */
   error: string | null
   /** Null if alerts are disabled. */
   target: AlertTopic | null
@@ -758,7 +758,10 @@ export interface Connection {
   host?: string | null
   name: string
   node: string
-  /** In milliseconds since 1970. Absent without a client certificate, and behind a TLS proxy. */
+  /**
+   * When the certificate, or a CA that the client sends with it, expires, in milliseconds since
+   * 1970. Absent without a client certificate, and behind a TLS proxy.
+   */
   peer_cert_expires_at?: number | null
   peer_cert_issuer: string | null
   peer_cert_subject: string | null
@@ -983,12 +986,18 @@ export interface DataStreamSummary {
 export interface DatabaseStatus {
   /** When this leader last found that the database had lost committed records. */
   last_rollback_at: number | null
+  /** When the oldest redriven record arrived that was lost and not reloaded. A replay clears it. */
+  lost_redrive_from: number | null
   /** The beginning of a replay that this rollback has undone. The next replay clears it. */
   lost_replay_from: number | null
   /** How records become rows: `standard` or `legacy`. */
   mapping: string
   /** When this leader last found no positions in the offsets table. A replay clears it. */
   positions_missing_at: number | null
+  /** An identity column for which an inherited legacy mapping ignores the records' values. */
+  replaced_identity: string | null
+  /** When this leader last found a new table with the old positions. A replay clears it. */
+  table_replaced_at: number | null
   /** The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it. */
   time_zone: string | null
   /** Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows. */
@@ -1096,7 +1105,7 @@ export interface DeliveryCounts {
   skipped: number
   /** Records of puts that were rejected because the backlog was full. */
   throttled: number
-  /** Records that PostgreSQL lost after committing them, and that the broker no longer has. */
+  /** Records that PostgreSQL lost after committing them, and that the broker cannot reload. */
   unrecoverable: number
 }
 /** A delivery stream at one moment. Times are in Unix milliseconds. */
@@ -1675,6 +1684,10 @@ export interface ImportPreview {
   effects: PolicyEffects
   /** What the import would skip. The broker can refuse more, for example at a limit. */
   left_out: LeftOut[]
+  /** The users whose password it would remove. */
+  removed_passwords: string[]
+  /** Whether it would leave no local administrator with a password. */
+  removes_last_administrator: boolean
   /** Fields that the import would ignore. */
   unknown_fields: LeftOut[]
 }
@@ -1692,9 +1705,9 @@ export interface PolicyEffects {
   skipped: number
 }
 export interface QueueEffect {
-  /** The most further messages that can be lost, for example to a TTL or a last-value key. */
+  /** The most further messages that can be lost, for example to a TTL or a full dead-letter queue. */
   at_risk: number
-  /** The same, if the queue has a dead-letter target. */
+  /** The same, if the queue has a dead-letter target with room for them. */
   dead_lettered: number
   /** Messages above a new length limit that are deleted at once. Estimated for a limit in bytes. */
   discarded: number
@@ -2399,6 +2412,15 @@ export interface QueueLengths {
 export interface StoredStreamTotals {
   bytes: number
   messages: number
+}
+/** An object that acts with a user's permissions, and stops without them. */
+export interface OwnedObject {
+  /** For people to read, such as `bridge` or `SNS subscription`. */
+  kind: string
+  /** For an SNS subscription, `TOPIC:ID`. */
+  name: string
+  /** Empty if it belongs to no virtual host. */
+  vhost: string
 }
 export interface Parameter {
   component: string
