@@ -92,6 +92,11 @@ def test_the_aws_fixture_overrides_the_developers_shell(tmp_path):
     })
 
 
+def test_the_example_in_the_readme(tmp_path):
+    example = (SOURCE.parents[1] / "README.md").read_text().split("```python\n")[1].split("```")[0]
+    run_pytest(tmp_path, example, {"AWS_EC2_METADATA_DISABLED": "true"})
+
+
 def run_pytest(tmp_path, tests, variables=None):
     (tmp_path / "test_user.py").write_text(tests)
     (tmp_path / "isthmus").symlink_to(binary())
