@@ -106,7 +106,7 @@ peers-go: build $(PYTHON_LIBS)
 	GO111MODULE=off GOPATH=/usr/share/gocode go build -o $(TARGET)/go-sqs tests/clients/go/sqs.go
 	export ISTHMUS_TEST_PROGRAM=$(TARGET)/go-sqs; $(PYTEST) -m sdk_program
 peers-devices: build $(PYTHON_LIBS)
-	$(APT) gcc libbearssl-dev libmbedtls-dev libwolfssl-dev haproxy
+	$(APT) gcc libbearssl-dev libmbedtls-dev libwolfssl-dev haproxy curl iproute2 mosquitto-clients openssl python3
 	$(PYTEST) -m devices
 peers-clients: build sql $(PYTHON_LIBS)
 	$(APT) default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto \

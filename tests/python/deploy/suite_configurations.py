@@ -24,25 +24,27 @@ def start(network, host, config, tls):
         "ISTHMUS__CLUSTER__TOKEN": "0123456789abcdef",
     }
     tls = {name: path.read_bytes() for name, path in tls.items()}
+    keys = volume(network.directory / host / "keys", {"master.key": b"ab" * 32})
     mounts = {
+        "/etc/isthmus/master.key": (keys / "master.key", True),
         "/config": (ROOT / "config", True),
         "/var/lib/isthmus": (volume(network.directory / host / "data"), False),
         "/etc/isthmus/tls": (volume(network.directory / host / "tls", tls), True),
     }
-    return network.add([host, f"{host}.example"], environment, mounts).start()
+    return network.add([host, f"{host}.example.com"], environment, mounts).start()
 
 
 def test_cluster_toml_forms_a_cluster(network, tmp_path):
     ca = tmp_path / "cluster-ca"
     isthmus("certs", "authority", "--dir", ca, "--name", "Isthmus cluster")
-    isthmus(
-        "certs", "node", "--dir", ca, "a.example", "b.example", "c.example", "--alias=mq.example"
-    )
+    hosts = [f"mq{number}.example.com" for number in (1, 2, 3)]
+    isthmus("certs", "node", "--dir", ca, *hosts, "--alias=mq.example.com")
     nodes = []
-    for host in "abc":
-        tls = {f"node.{end}": ca / f"nodes/{host}.example.{end}" for end in ("pem", "key")}
-        nodes.append(start(network, host, "cluster.toml", tls | {"ca.pem": ca / "ca.pem"}))
-    options = pika.SSLOptions(ssl.create_default_context(cafile=ca / "ca.pem"), "mq.example")
+    for host in hosts:
+        tls = {f"node.{end}": ca / f"nodes/{host}.{end}" for end in ("pem", "key")}
+        name = host.partition(".")[0]
+        nodes.append(start(network, name, "cluster.toml", tls | {"ca.pem": ca / "ca.pem"}))
+    options = pika.SSLOptions(ssl.create_default_context(cafile=ca / "ca.pem"), "mq.example.com")
     for node in nodes:
         amqp((node.wait_until_healthy().address, 5671), LOGIN, ssl_options=options).close()
 

@@ -120,8 +120,8 @@ class RelayHandler(socketserver.StreamRequestHandler):
 class Relay(Server):
     """A mail relay with STARTTLS."""
 
-    def __init__(self, tls: ssl.SSLContext) -> None:
-        super().__init__(RelayHandler)
+    def __init__(self, tls: ssl.SSLContext, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
+        super().__init__(RelayHandler, address)
         self.tls = tls
         self.login = b""
         # Replies by command; the greeting has the empty key.
