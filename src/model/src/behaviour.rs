@@ -1,7 +1,7 @@
 //! Behaviour flags: new defaults that could hurt a working deployment.
 //!
 //! A new data directory starts with every flag enabled. An upgraded one keeps the old behaviour until
-//! an operator enables the flag. `make generate` copies the table to `docs/guides/upgrading.md`.
+//! an operator enables the flag. `make generate` copies the table to `docs/reference/upgrades.md`.
 
 use crate::{SettingKey, SettingKind};
 

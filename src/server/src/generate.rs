@@ -15,7 +15,7 @@ pub(crate) enum GenerateCommand {
     ExampleConfig,
     /// Print docs/reference/settings.md
     ConfigReference,
-    /// Print the table of behaviour flags in docs/guides/upgrading.md
+    /// Print the table of behaviour flags in docs/reference/upgrades.md
     BehaviourFlags,
     /// Print the OpenAPI document, from which the console's types are generated
     Openapi,
