@@ -125,6 +125,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-model",
             "isthmus-contract",
             "isthmus-broker",
+            "isthmus-pattern",
             "isthmus-selector",
             "isthmus-outbound",
             "isthmus-aws-mapping",
