@@ -185,6 +185,7 @@ soak-cuts:
 # Clients wait as long as the simulation allows a failing leader to delay confirms.
 soak-whole: export ISTHMUS_TEST_PATIENCE_S ?= 30
 soak-whole: sql
+	$(APT) default-jdk-headless libactivemq-java libgeronimo-jms-1.1-spec-java libslf4j-java
 	$(CONDA) minio-server
 	$(PYTEST) whole -m soak_only --capture=no
 sim: ; tools/build/sim $(or $(SIM_SECONDS),3600)

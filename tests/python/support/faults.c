@@ -1,10 +1,12 @@
 /* The LD_PRELOAD shim of faults.py, which changes the mapped control file while the broker runs. */
 #define _GNU_SOURCE
 #include <fcntl.h>
+#include <netinet/in.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -13,7 +15,7 @@
 
 /* The same layout as `_Control` in faults.py. */
 struct control {
-    int64_t clock_offset_s, sync_ms, read_ms, write_ms, delayed_calls;
+    int64_t clock_offset_s, sync_ms, read_ms, write_ms, delayed_calls, source_address;
 };
 
 /* Other libraries' constructors may run before ours. */
@@ -57,6 +59,16 @@ ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
 ssize_t pwrite64(int fd, const void *buffer, size_t count, off64_t offset) {
     delay(&control->write_ms);
     return syscall(SYS_pwrite64, fd, buffer, count, offset);
+}
+
+int connect(int fd, const struct sockaddr *address, socklen_t length) {
+    if (control->source_address && address->sa_family == AF_INET) {
+        struct sockaddr_in source = {AF_INET, 0, {htonl(control->source_address)}};
+        int on = 1;
+        setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &on, sizeof on);
+        if (bind(fd, (struct sockaddr *)&source, sizeof source)) return -1;
+    }
+    return syscall(SYS_connect, fd, address, length);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {

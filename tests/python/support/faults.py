@@ -17,6 +17,7 @@ None of them affects the machine's own clock or disks.
 import ctypes
 import errno
 import functools
+import ipaddress
 import mmap
 import os
 import shutil
@@ -38,7 +39,9 @@ Operation = Literal["sync", "read", "write"]
 class _Control(ctypes.Structure):
     _fields_ = [
         (name, ctypes.c_int64)
-        for name in ("clock_offset_s", "sync_ms", "read_ms", "write_ms", "delayed_calls")
+        for name in (
+            "clock_offset_s", "sync_ms", "read_ms", "write_ms", "delayed_calls", "source_address"
+        )
     ]
 
 
@@ -74,6 +77,10 @@ class Shim:
     def set_clock(self, offset_s: int) -> None:
         """Steps the wall clock to the real time plus this offset, which may be negative."""
         self._control.clock_offset_s = offset_s
+
+    def connect_from(self, address: str) -> None:
+        """Sets the source address of outgoing IPv4 connections."""
+        self._control.source_address = int(ipaddress.IPv4Address(address))
 
     def heal(self) -> None:
         self.set_clock(0)

@@ -3,6 +3,8 @@
 Who calls is read from the peers' plain hello. What is cut is neither refused nor closed, as with a
 network: it is kept, and passed on or forgotten once the cut is healed (a connection that has waited
 is closed then, since TCP would have given it up or resent).
+
+TLS hides the hello, so a node with TLS must connect from `NODE_NETWORK` plus its number.
 """
 
 import contextlib
@@ -15,6 +17,7 @@ MAGIC = b"ISTHPEER"
 # Magic, kind, length; then ranges of versions, the purpose, the cluster and the member.
 NODE_AT = 8 + 1 + 2 + 8 + 1 + 16 + 8
 HELLO_NEEDED = NODE_AT + 2
+NODE_NETWORK = "127.0.77."
 
 
 class Link:
@@ -93,13 +96,15 @@ class PeerProxy:
 
     def _accept(self):
         with contextlib.suppress(OSError):
-            caller, _ = self.listener.accept()
+            caller, (host, _) = self.listener.accept()
             try:
                 node = socket.create_connection(self.target, timeout=2)
             except OSError:
                 caller.close()
                 return
             link = Link(caller, node)
+            if host.startswith(NODE_NETWORK):
+                link.source = int(host.removeprefix(NODE_NETWORK))
             for end in (caller, node):
                 end.setblocking(False)
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -26,27 +26,43 @@ def wait_for_arrivals(due):
     time.sleep(LINGER_S)
 
 
-def describe(title, tally, due):
+def describe(title, problems):
     return [f"{title}: {len(numbers)} {kind}, first {numbers[:8]}"
-            for kind, numbers in tally.problems(due).items()]
+            for kind, numbers in problems.items()]
 
 
-def audit(title, endpoint, due, deleted=None):
-    """Reads paths from their start. `due` has the expected messages of each path, and `deleted`
-    those that must be gone."""
+def audit(title, endpoint, due, deleted=None, taken=None):
+    """Reads paths from their start. `due` has the expected messages of each path, `deleted` those
+    that must be gone, and `taken` those that may be gone."""
+    return _read(title, endpoint, due, deleted or {}, taken or {})[1]
+
+
+def audit_moves(title, endpoint, workload):
+    """The JMS worker must have emptied its source, and stopped."""
+    target, received = workload.jms_target, workload.tallies[workload.jms_source].arrived
+    moved = target.flow
+    tallies, problems = _read(title, endpoint, {target: moved.confirmed}, {}, {})
+    stored = tallies[target].arrived.keys()
+    print(f"{title}: {len(received):,} JMS messages were moved {len(stored):,} times, "
+          f"{len(stored - moved.confirmed)} times by a commit that threw an exception")
+    return problems + describe(f"{title}, {target.name}", moved.problems(received, stored))
+
+
+def _read(title, endpoint, due, deleted, taken):
     tallies, readers = {}, []
     for path, numbers in due.items():
         assert numbers, f"{title}: nothing to check in {path.name}"
         tallies[path], reader = path.read(endpoint)
-        tallies[path].settled |= (deleted or {}).get(path, set())
+        tallies[path].settled |= deleted.get(path, set())
+        tallies[path].taken |= taken.get(path, set())
         readers.append(reader)
     start_all(readers)
     wait_for_arrivals({tallies[path]: numbers for path, numbers in due.items()})
     stop_all(readers)
     print(f"{title}: {sum(map(len, due.values())):,} messages checked on {len(due)} paths")
-    return [f"{title}, {failure}" for failure in failures_of(readers)] + [
+    return tallies, [f"{title}, {failure}" for failure in failures_of(readers)] + [
         problem for path, numbers in due.items()
-        for problem in describe(f"{title}, {path.name}", tallies[path], numbers)]
+        for problem in describe(f"{title}, {path.name}", tallies[path].problems(numbers))]
 
 
 def audit_windows(title, broker):

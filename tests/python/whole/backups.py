@@ -10,7 +10,7 @@ from members import until
 
 from .audits import audit, audit_windows
 from .clients import Endpoint, start_all, stop_all
-from .deployment import CLUSTER, WITHIN_S
+from .deployment import WITHIN_S, cluster_settings
 from .windows import QUERY
 from .workload import LOCAL_BRIDGE, Kind
 
@@ -27,6 +27,7 @@ class Backup:
         time.sleep(2)
         self.due = {path: _due(path, workload) for path in paths}
         self.deleted = {path: set(tally.settled) for path, tally in workload.tallies.items()}
+        self.taken = {path: set(tally.arrived) for path, tally in workload.tallies.items()}
         leader = deployment.cluster.leader()
         self.master_key = deployment.master_keys[leader]
         _succeeds("backup", "--url", leader.url, directory)
@@ -39,7 +40,7 @@ class Backup:
         keys = {1: [self.master_key], 2: [], 3: []}
         own = {number: {"encryption.key_file": key_file(directory / f"{number}.key", *key)}
                for number, key in keys.items()}
-        with closing(Cluster(directory, CLUSTER, own_settings=own)) as cluster:
+        with closing(Cluster(directory, cluster_settings(), own_settings=own)) as cluster:
             cluster.lay_out()
             first = cluster.nodes[1]
             shutil.copytree(self.directory, first.data_dir)
@@ -54,7 +55,7 @@ class Backup:
             # What would reach the peer or S3 stays paused.
             _succeeds("bridges", "resume", LOCAL_BRIDGE, "--url", leader.url)
             _succeeds("queries", "resume", QUERY, "--url", leader.url)
-            problems = audit(title, Endpoint(leader), self.due, self.deleted)
+            problems = audit(title, Endpoint(leader), self.due, self.deleted, self.taken)
             problems += audit_windows(title, leader)
         if not problems:
             shutil.rmtree(directory)

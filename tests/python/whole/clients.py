@@ -2,6 +2,7 @@
 
 import random
 import re
+import ssl
 import threading
 import traceback
 from collections import Counter
@@ -12,18 +13,37 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 import mqttclient
 from anywhere import CONNECTING
+from helpers import PATIENCE_S
+from rawstomp import Stomp
 from wire import connect
 
 RETRY_AFTER_S = 0.2
 STOPPED_WITHIN_S = 60
 # What SQS and SNS respond during a disk alarm.
 THROTTLED = ("RequestThrottled", "Throttled")
+STOMP_RETRYABLE = ("Server shutdown", "Try again")
+TLS_LISTENERS = {name: f"{name}s" for name in ("amqp", "mqtt", "stomp", "any", "aws")}
+
+
+class StompConnection(Stomp):
+    """Raises ConnectionError where an application would reconnect."""
+
+    def _read(self, timeout=PATIENCE_S):
+        try:
+            frame = super()._read(timeout)
+        except AssertionError as error:
+            raise ConnectionError("closed by the broker") from error
+        if frame.command == "ERROR" and frame.headers["message"] in STOMP_RETRYABLE:
+            raise ConnectionError(frame.headers["message"])
+        return frame
 
 
 class Endpoint:
-    """The addresses of one broker. Each connection goes to a random node."""
+    """The addresses of one broker. Each connection goes to a random node, with TLS if there is a
+    `ca`. boto3 takes its CA from AWS_CA_BUNDLE."""
 
-    def __init__(self, *nodes):
+    def __init__(self, *nodes, ca=None):
+        self._tls = ssl.create_default_context(cafile=ca) if ca else None
         self.point_to(*nodes)
         self._aws_clients = {}
 
@@ -31,11 +51,13 @@ class Endpoint:
         self._ports = [dict(node.ports) for node in nodes]
 
     def port(self, listener):
-        return random.choice(self._ports)[listener]
+        return random.choice(self._ports)[TLS_LISTENERS[listener] if self._tls else listener]
 
     @contextmanager
     def channel(self):
-        parameters = pika.ConnectionParameters("127.0.0.1", self.port("amqp"), heartbeat=0)
+        tls = pika.SSLOptions(self._tls, "127.0.0.1") if self._tls else None
+        parameters = pika.ConnectionParameters("127.0.0.1", self.port("amqp"), heartbeat=0,
+                                               ssl_options=tls)
         connection = pika.BlockingConnection(parameters)
         try:
             yield connection.channel()
@@ -44,10 +66,13 @@ class Endpoint:
                 connection.close()
 
     def mqtt(self, **options):
-        return mqttclient.Client(self.port("mqtt"), **options)
+        return mqttclient.Client(self.port("mqtt"), context=self._tls, **options)
+
+    def stomp(self):
+        return StompConnection(self.port("stomp"), context=self._tls)
 
     def aws(self, service):
-        url = f"http://127.0.0.1:{self.port('aws')}"
+        url = f"{'https' if self._tls else 'http'}://127.0.0.1:{self.port('aws')}"
         with CONNECTING:
             if (url, service) not in self._aws_clients:
                 self._aws_clients[url, service] = connect(url, service=service, read_timeout=15)

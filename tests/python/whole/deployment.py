@@ -1,22 +1,25 @@
-"""Three encrypted nodes, their replica, a mesh peer and MinIO."""
+"""Three encrypted nodes and their replica, with TLS, and a mesh peer and MinIO."""
 
 import json
 import resource
 from contextlib import ExitStack
 
-from anywhere import SHARED_SECRET, wait_for_sqs
+from anywhere import wait_for_sqs
 from cluster import STABLE_LEADER, Cluster
 from distant import replica_of, wait_caught_up
-from encrypted import key_file, new_key
+from encrypted import key_file, new_key, run
 from faults import Shim, SmallDisk
 from firehose.objects import settings as firehose_settings
 from firehose.programs import KEY, Minio
 from members import Member, until
+from partition import NODE_NETWORK
+from production import production_settings
 from querying import Client, sql_settings
 from relay import Relay
 from wire import connect
 
-from .clients import Endpoint
+from . import jms
+from .clients import TLS_LISTENERS, Endpoint
 
 DISK_FREE_MIB = 64
 WITHIN_S = 90
@@ -29,10 +32,13 @@ STORAGE = {
     "storage.body_cache_bytes": "8 MiB",
     "alarms.disk_free": f"{DISK_FREE_MIB} MiB",
 }
-CLUSTER = STORAGE | SHARED_SECRET | STABLE_LEADER | sql_settings() | {
-    "cluster.log_kept_bytes": "4 MiB",
-    "cluster.replica_log_bytes": "8 MiB",
-}
+
+
+def cluster_settings():
+    return STORAGE | production_settings() | STABLE_LEADER | sql_settings() | {
+        "cluster.log_kept_bytes": "4 MiB",
+        "cluster.replica_log_bytes": "8 MiB",
+    }
 
 
 class Deployment(ExitStack):
@@ -41,11 +47,13 @@ class Deployment(ExitStack):
     def __init__(self, directory, disk_mib):
         super().__init__()
         self.directory, self.disk_mib = directory, disk_mib
+        self.certificates = directory / "certificates"
+        self.ca = self.certificates / "ca.pem"
         self.master_keys = {}
         self.disks, self.shims = {}, {}
 
     def start(self):
-        self.cluster = Cluster(self.directory, CLUSTER, is_proxied=True)
+        self.cluster = Cluster(self.directory, cluster_settings(), is_proxied=True)
         self.cluster.lay_out()
         self.voters = list(self.cluster.nodes.values())
         self.survivor, *self.victims = self.voters
@@ -54,6 +62,7 @@ class Deployment(ExitStack):
             self.disks[node] = self.enter_context(SmallDisk(disk, self.disk_mib))
             node.data_dir = self.disks[node].path / "data"
             self.shims[node] = Shim(node)
+            self.shims[node].connect_from(f"{NODE_NETWORK}{node.number}")
         self.callback(self.cluster.close)
         self.replica = self.enter_context(replica_of(self.cluster))
         self.peer = Member(self.directory / "peer", STORAGE)
@@ -65,13 +74,11 @@ class Deployment(ExitStack):
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
         for node in [*self.voters, self.replica]:
             node.settings |= firehose_settings(self.minio.url)
-            # Clients keep their addresses while a node is down.
-            for listener, port in zip(("aws", "mqtt"), self.cluster.ports.take(2), strict=True):
-                node.settings[f"listeners.{listener}"] = f"127.0.0.1:{port}"
         for name, broker in self.brokers.items():
             self.master_keys[broker] = new_key()
             path = key_file(self.directory / f"{name}.key", self.master_keys[broker])
             broker.settings["encryption.key_file"] = path
+        self._configure_client_tls()
         self._configure_mesh()
 
         self.peer.start()
@@ -81,7 +88,7 @@ class Deployment(ExitStack):
         self.cluster.wait_for_format()
         wait_for_sqs(self.cluster)
         wait_caught_up(self.cluster.leader(), self.replica.start())
-        self.endpoint, self.peer_endpoint = Endpoint(*self.voters), Endpoint(self.peer)
+        self.endpoint, self.peer_endpoint = Endpoint(*self.voters, ca=self.ca), Endpoint(self.peer)
         return self
 
     def _start_minio(self):
@@ -89,6 +96,24 @@ class Deployment(ExitStack):
         self.minio.start()
         self.callback(self.minio.kill)
         self.s3 = connect(self.minio.url, KEY, KEY, "s3")
+
+    def _configure_client_tls(self):
+        code, printed = run("certs", "dev", "--out", self.certificates)
+        assert code == 0, printed
+        self.trust_store = jms.trust_store(self.ca)
+        for node in [*self.voters, self.replica]:
+            node.settings |= {"tls.certificate": self.certificates / "server.pem",
+                              "tls.key": self.certificates / "server.key", "listeners.https": "off"}
+            # Clients keep their addresses while a node is down.
+            for listener in TLS_LISTENERS.values():
+                node.settings[f"listeners.{listener}"] = f"127.0.0.1:{self.cluster.ports.take(1)[0]}"
+
+    def start_jvm(self, name):
+        """Its URL also lists the replica, which serves clients only after the switchover."""
+        ports = [node.ports["anys"] for node in [*self.voters, self.replica]]
+        jvm = jms.Jvm(self.directory / f"{name}.log", ports, self.trust_store)
+        self.callback(jvm.kill)
+        return jvm
 
     def _configure_mesh(self):
         """All traffic between the two sites passes through `relays`, that of bridges too."""

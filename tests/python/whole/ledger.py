@@ -43,6 +43,8 @@ class Flow:
         # A message that is not here may arrive or not.
         self.confirmed = set()
         self.confirmed_bytes = 0
+        # The numbers of each transaction, and those whose commit was never requested.
+        self.transactions, self.uncommitted = [], set()
 
     def create(self):
         number = len(self.sent)
@@ -52,12 +54,51 @@ class Flow:
         body = json.dumps(fields, separators=(",", ":")).encode() + b"\n"
         headers = {"soakParity": "odd" if number % 2 else "even",
                    "soakTag": "é" + self.random.randbytes(self.random.randrange(1, 30)).hex()}
+        return self._add(body, headers)
+
+    def _add(self, body, headers):
+        number = len(self.sent)
         self.sent.append((checksum(body), headers_checksum(headers)))
         return Message(number, f"group-{number % self.groups}", body, headers)
+
+    def begin(self, messages):
+        """Returns the numbers of the new transaction."""
+        numbers = {message.number for message in messages}
+        self.uncommitted |= numbers
+        self.transactions.append(numbers)
+        return numbers
 
     def confirm(self, message):
         self.confirmed.add(message.number)
         self.confirmed_bytes += len(message.body)
+
+
+class MovedFlow(Flow):
+    """What a transacted worker sends: one message each time that it receives one."""
+
+    def __init__(self, name, seed):
+        super().__init__(name, seed)
+        # The number of each message's input.
+        self.inputs = []
+        # The messages whose transaction may have committed without acknowledging its inputs.
+        self.maybe_unacknowledged = set()
+
+    def create_from(self, number, body, headers):
+        self.inputs.append(number)
+        own = {name: value for name, value in headers.items() if name.startswith(HEADER_PREFIX)}
+        return self._add(b'{"id":%d,"input":%s}' % (len(self.sent), body), own)
+
+    def problems(self, received, stored):
+        """Compares the inputs that the worker has received with its messages that were stored."""
+        results = defaultdict(list)
+        for number in sorted(stored):
+            results[self.inputs[number]].append(number)
+        found = {
+            "not moved": sorted(set(received) - results.keys()),
+            "moved twice": [source for source, numbers in results.items()
+                            if not self.maybe_unacknowledged.issuperset(numbers[:-1])],
+        }
+        return {kind: numbers for kind, numbers in found.items() if numbers}
 
 
 class Tally:
@@ -69,6 +110,8 @@ class Tally:
         # The broker's id of each message, in the order of first arrival.
         self.arrived = {}
         self.settled = set()
+        # What an earlier receiver may have removed.
+        self.taken = set()
         self.newest = -1
         self.redeliveries = 0
         self.violations = defaultdict(list)
@@ -109,12 +152,20 @@ class Tally:
             return sorted(due - self.arrived.keys())
 
     def problems(self, due):
-        """The offending messages by kind of violation; empty if all is well."""
-        found = {"lost": self.missing(due)}
+        """The offending messages by kind of violation; empty if all is well. `due` is None while
+        messages are still in flight."""
+        found = {"lost": self.missing(due or set())}
         with self.lock:
             found |= self.violations
+            found["delivered without a commit"] = sorted(self.flow.uncommitted & set(self.arrived))
+            found["missing from a transaction"] = [] if due is None else self._left_behind()
             found["out of order"] = self._overtaken() if self.is_ordered else []
         return {kind: numbers for kind, numbers in found.items() if numbers}
+
+    def _left_behind(self):
+        present = self.arrived.keys() | self.taken
+        return sorted(number for numbers in self.flow.transactions if numbers & present
+                      for number in numbers - present)
 
     def _overtaken(self):
         newest, overtaken = defaultdict(int), []

@@ -34,6 +34,17 @@ def mqtt(endpoint, flow, topic):
     return work
 
 
+def stomp(endpoint, flow, destination):
+    def work(stopping):
+        with endpoint.stomp() as connection:
+            while not stopping.wait(INTERVAL_S):
+                message = flow.create()
+                connection.request("SEND", message.body, destination=destination, persistent="true",
+                                   content_length=len(message.body), **message.headers)
+                flow.confirm(message)
+    return work
+
+
 def _batches(endpoint, flow, service, send, repeats=False):
     """`send` returns which messages were accepted. A batch has at most one message of each group,
     because AWS does not order the records of a batch."""

@@ -73,6 +73,27 @@ def mqtt_session(endpoint, tally):
     return work
 
 
+def stomp(name, ack):
+    """With `client`, one ACK covers several messages. Its receipt confirms that they are settled."""
+    per_ack = {"client": 5, "client-individual": 1}[ack]
+
+    def reader(endpoint, tally):
+        def work(stopping):
+            with endpoint.stomp() as connection:
+                connection.subscribe(f"/amq/queue/{name}", ack=ack, prefetch_count=PREFETCH)
+                while not stopping.is_set():
+                    numbers = []
+                    while len(numbers) < per_ack and not connection.reads_nothing(POLL_INTERVAL_S):
+                        frame = connection.read("MESSAGE")
+                        is_marked = frame.headers.get("redelivered") == "true"
+                        numbers.append(tally.record(frame.body, frame.headers, is_marked))
+                    if numbers:
+                        connection.request("ACK", id=frame.headers["ack"])
+                        tally.settled.update(numbers)
+        return work
+    return reader
+
+
 def sqs(url):
     def reader(endpoint, tally):
         def record(message):

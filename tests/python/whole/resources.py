@@ -35,14 +35,15 @@ class Resources:
 
     def problems(self):
         found, duration_s = [], time.monotonic() - self.started
+        if duration_s < SHORTEST_RUN_S:
+            print(f"growth is not checked in a run of less than {SHORTEST_RUN_S} s")
+            return found
         for (name, unit), samples in self.samples.items():
             thirds = medians_of_thirds(samples, duration_s)
             line = f"{name}: " + ", ".join(f"{value:.1f}" for value in thirds) + f" {unit}"
             print(f"{line} (the median of each third)")
-            if duration_s >= SHORTEST_RUN_S and thirds[2] - thirds[1] > LIMITS[unit]:
+            if thirds[2] - thirds[1] > LIMITS[unit]:
                 found.append(f"growth in {line}")
-        if duration_s < SHORTEST_RUN_S:
-            print(f"growth is not checked in a run of less than {SHORTEST_RUN_S} s")
         return found
 
 

@@ -8,7 +8,7 @@ from helpers import eventually
 
 from . import publishers, readers
 from .clients import Client, Endpoint, failures_of, start_all, stop_all
-from .ledger import Flow, Tally
+from .ledger import Flow, MovedFlow, Tally
 from .resources import medians_of_thirds
 
 
@@ -90,6 +90,36 @@ def test_a_message_that_a_filter_excludes_is_extra(flow, messages):
     for message in messages:
         tally.record(message.body)
     assert tally.problems(tally.due()) == {"extra": [3]}
+
+
+@pytest.mark.parametrize(("numbers", "problems"), [
+    ([], {}),
+    ([0, 1], {}),
+    ([1], {"missing from a transaction": [0]}),
+    ([2, 3], {"delivered without a commit": [2, 3]}),
+])
+def test_a_transaction_in_doubt_arrives_whole_or_not_at_all(flow, numbers, problems):
+    messages = [flow.create() for _ in range(4)]
+    flow.uncommitted -= flow.begin(messages[:2])
+    flow.begin(messages[2:])
+    tally = Tally(flow)
+    for number in numbers:
+        tally.record(messages[number].body, messages[number].headers)
+    assert tally.problems(tally.due()) == problems
+
+
+@pytest.mark.parametrize(("stored", "maybe_unacknowledged", "problems"), [
+    ([1, 2], [], {}),
+    ([0, 1], [0], {"not moved": [1]}),
+    ([0, 1, 2], [0], {}),
+    ([0, 1, 2], [1], {"moved twice": [0]}),
+])
+def test_only_an_outage_excuses_a_second_move(messages, stored, maybe_unacknowledged, problems):
+    moved = MovedFlow("moved", seed=1)
+    for number in (0, 0, 1):
+        moved.create_from(number, messages[number].body, messages[number].headers)
+    moved.maybe_unacknowledged.update(maybe_unacknowledged)
+    assert moved.problems(received=[0, 1], stored=stored) == problems
 
 
 def test_medians_show_a_leak_but_not_a_spike():

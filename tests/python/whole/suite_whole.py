@@ -16,7 +16,7 @@ from distant import succeeds, wait_serving
 from encrypted import files_with, run
 from firehose.soak_kills import KEY
 
-from .audits import audit, audit_windows, describe, wait_for_arrivals
+from .audits import audit, audit_moves, audit_windows, describe, wait_for_arrivals
 from .clients import Endpoint, failures_of, start_all, stop_all
 from .deployment import WITHIN_S, Deployment
 from .faults import Faults
@@ -39,6 +39,7 @@ def deployment(tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", KEY)
     print(f"ISTHMUS_SEED={SEED}, logs in {tmp_path}")
     with Deployment(tmp_path, DISK_MIB) as deployed:
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(deployed.ca))
         yield deployed.start()
         deployed.save_logs(deployed.brokers.values())
 
@@ -81,7 +82,7 @@ def inject_faults(deployment, workload, faults):
               f"later; {resources.latest()}")
         # The final audit reports these too; here they stand next to the fault that caused them.
         for path, tally in workload.tallies.items():
-            for problem in set(describe(path.name, tally, set())) - shown:
+            for problem in set(describe(path.name, tally.problems(None))) - shown:
                 print(f"        {problem}")
                 shown.add(problem)
     print(f"{injected.total()} faults in {time.monotonic() - started:.0f} s: {dict(injected)}")
@@ -125,7 +126,7 @@ def audit_deliveries(workload):
     for path, tally in workload.tallies.items():
         print(f"{path.name:24} {len(due[tally]):7,} confirmed {len(tally.arrived):7,} arrived "
               f"{tally.redeliveries:5,} redelivered")
-        problems += describe(path.name, tally, due[tally])
+        problems += describe(path.name, tally.problems(due[tally]))
         if len(due[tally]) < LEAST_MESSAGES_PER_S * DURATION_S:
             problems.append(f"{path.name}: only {len(due[tally])} messages were confirmed")
     print(f"{sum(len(flow.confirmed) for flow in workload.flows):,} messages confirmed, "
@@ -151,7 +152,9 @@ def test_nothing_confirmed_is_lost_or_changed(deployment, workload):
     switch_to_replica(deployment, workload)
     report(audit_deliveries(workload))
     stored = confirmed_in(workload, Kind.BACKLOG, Kind.STREAM, Kind.BUCKET)
+    del stored[workload.jms_target]
     report(audit("promoted replica", deployment.endpoint, stored))
+    report(audit_moves("promoted replica", deployment.endpoint, workload))
     report(audit_windows("promoted replica", deployment.replica))
 
     for title, backup in zip(("first backup", "last backup"), faults.backups, strict=False):

@@ -11,13 +11,15 @@ from firehose.streams import DeliveryStream, from_kinesis
 from kinesis.objects import Stream
 from members import until
 
-from . import publishers, readers, windows
+from . import jms, publishers, readers, windows
 from .clients import Client
-from .ledger import Flow, Tally
+from .ledger import Flow, MovedFlow, Tally
 
 GROUPS = 5
 ORDERS_STREAM = "orders.log"
 LOCAL_BRIDGE = "copy"
+# During a partition, a reconnected reader would compete with its old connection.
+IN_ORDER = {"x-single-active-consumer": True}
 
 
 class Kind(Enum):
@@ -40,11 +42,13 @@ class Path:
     selects: Callable = lambda _: True
     starts_at_peer: bool = False
     ends_at_peer: bool = False
+    # Replaces `reader` during the run, but not in audits.
+    worker: Callable | None = None
 
-    def read(self, endpoint):
+    def read(self, endpoint, reader=None):
         """A new tally, and the client that fills it once it is started."""
         tally = Tally(self.flow, self.is_ordered, self.selects)
-        return tally, Client(f"reader of {self.name}", self.reader(endpoint, tally))
+        return tally, Client(f"reader of {self.name}", (reader or self.reader)(endpoint, tally))
 
 
 class Workload:
@@ -53,13 +57,14 @@ class Workload:
         self.endpoint, self.peer = deployment.endpoint, deployment.peer
         self.management = deployment.management()
         self.flows, self.publishers, self.paths = [], [], []
-        for create in (self._amqp, self._from_peer, self._mqtt, self._sqs, self._sns, self._records):
+        for create in (self._amqp, self._from_peer, self._mqtt, self._stomp, self._jms, self._sqs,
+                       self._sns, self._records):
             create()
         self.tallies, self.readers = {}, []
         for path in self.paths:
             if path.kind is not Kind.BACKLOG:
                 endpoint = deployment.peer_endpoint if path.ends_at_peer else self.endpoint
-                self.tallies[path], reader = path.read(endpoint)
+                self.tallies[path], reader = path.read(endpoint, path.worker)
                 self.readers.append(reader)
 
     def _flow(self, name, publisher, *target, groups=1, endpoint=None):
@@ -80,8 +85,7 @@ class Workload:
             channel.exchange_declare("orders", "fanout", durable=True)
             channel.queue_bind(ORDERS_STREAM, "orders")
             for name in ("orders.work", "orders.backlog", "orders.out"):
-                # During a partition, a reconnected reader would compete with its old connection.
-                in_order = {"x-single-active-consumer": True} if name == "orders.work" else None
+                in_order = IN_ORDER if name == "orders.work" else None
                 channel.queue_declare(name, durable=True, arguments=in_order)
                 channel.queue_bind(name, "orders")
         self.peer.declare("orders.in")
@@ -135,6 +139,30 @@ class Workload:
             Path("mesh topic", flow, Kind.QUEUE, readers.queue("readings"), ends_at_peer=True),
         ]
 
+    def _stomp(self):
+        flow = self._flow("tickets", publishers.stomp, "/exchange/tickets")
+        with self.endpoint.channel() as channel:
+            channel.exchange_declare("tickets", "fanout", durable=True)
+            for ack in ("client", "client-individual"):
+                name = f"tickets.{ack}"
+                channel.queue_declare(name, durable=True, arguments=IN_ORDER)
+                channel.queue_bind(name, "tickets")
+                self.paths.append(Path(f"STOMP {ack}", flow, Kind.QUEUE, readers.stomp(name, ack)))
+
+    def _jms(self):
+        source, target = "payments", "payments.moved"
+        with self.endpoint.channel() as channel:
+            channel.queue_declare(source, durable=True, arguments=IN_ORDER)
+        flow = self._flow(source, jms.sender, source, endpoint=self.deployment.start_jvm("sender"))
+        moved = MovedFlow(target, self.seed)
+        self.flows.append(moved)
+        worker = jms.worker(self.deployment.start_jvm("worker"), source, moved, target)
+        self.jms_source = Path("JMS transactions", flow, Kind.QUEUE, readers.queue(source),
+                               worker=worker)
+        self.jms_target = Path("JMS worker", moved, Kind.BACKLOG,
+                               readers.queue(target, allows_duplicates=False))
+        self.paths += [self.jms_source, self.jms_target]
+
     def _sqs_queue(self, name):
         attributes = {"FifoQueue": "true"} if name.endswith(".fifo") else {}
         return self.endpoint.aws("sqs").create_queue(QueueName=name, Attributes=attributes)["QueueUrl"]
@@ -184,6 +212,9 @@ class Workload:
         until(lambda: [f"{path.name} went from {before[path]} to {tally.newest} of {sent[path.flow]}"
                        for path, tally in self.tallies.items() if tally.newest < sent[path.flow]],
               lambda stalled: not stalled, within_s)
+        moved = self.jms_target.flow
+        until(lambda: max(moved.confirmed.copy(), default=-1), lambda newest: newest >= sent[moved],
+              within_s)
 
     def tally(self, name):
         return next(tally for path, tally in self.tallies.items() if path.name == name)
