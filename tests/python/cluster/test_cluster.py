@@ -326,6 +326,9 @@ def test_an_outage_without_an_election_keeps_what_is_in_memory(tmp_path):
                 channel.basic_publish("", name, body)
             assert channel.basic_get(name)[2] == b"unacknowledged"
         channel.queue_declare("exclusive", exclusive=True)
+        channel.queue_declare("auto-delete", durable=True, auto_delete=True)
+        channel.basic_publish("", "auto-delete", b"kept", pika.BasicProperties(delivery_mode=2))
+        channel.basic_consume("auto-delete", lambda *_: None)
         channel.queue_declare("other", durable=True)
         others = [node.number for node in cluster.nodes.values() if node is not leader]
         for _ in range(2):
@@ -348,6 +351,7 @@ def test_an_outage_without_an_election_keeps_what_is_in_memory(tmp_path):
             got = [channel.basic_get(name, auto_ack=True) for _ in range(3)]
             assert [body for _, _, body in got] == [b"unacknowledged", b"ready", None]
             assert got[0][0].redelivered
+        assert channel.basic_get("auto-delete")[2] == b"kept"
 
 
 @pytest.fixture

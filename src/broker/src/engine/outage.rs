@@ -64,6 +64,7 @@ impl Engine {
         }
         for session in std::mem::take(&mut outage.disconnected) {
             let Role::Leading(leading) = &mut self.role else { return };
+            leading.dispatcher.keep_durable_queues_of(session);
             // As for the clients of a failed standby: wills wait, and nothing is dead-lettered.
             let input =
                 Input::Disconnect { session, reason: Disconnect::Interrupted, closes: true };

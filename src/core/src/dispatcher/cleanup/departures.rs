@@ -63,6 +63,18 @@ impl Dispatcher {
         }
     }
 
+    /// Keeps the durable auto-delete queues that a session consumes from until their next consumer
+    /// leaves, as a change of leader does.
+    pub fn keep_durable_queues_of(&mut self, id: SessionId) {
+        let Some(session) = self.sessions.get(id) else { return };
+        for key in session.consumers.values() {
+            let queue = self.consumers.get(*key).and_then(|it| self.queues.get_mut(it.queue));
+            if let Some(queue) = queue.filter(|queue| queue.is_durable()) {
+                queue.had_consumer = false;
+            }
+        }
+    }
+
     /// As [`Dispatcher::close_session`], for a client whose last command is its goodbye.
     pub(crate) fn leave(&mut self, ledger: &Ledger, id: SessionId, options: CloseOptions) {
         let Some(session) = self.sessions.get_mut(id) else { return };
