@@ -10,6 +10,7 @@ import pytest
 
 from broker import Broker
 from cluster import Cluster
+from distant import replica_of, wait_caught_up
 from helpers import eventually, get_all
 from node_cli import must, on_node
 
@@ -128,3 +129,13 @@ def test_it_works_at_each_node_of_a_cluster(tmp_path):
         leader = cluster.leader()
         eventually(lambda: on_node(leader, "users", "list")[0] == 0)
         forwards(leader, b"after the failover")
+
+
+def test_a_standby_drains_and_resumes_its_cluster(tmp_path):
+    with Cluster(tmp_path) as cluster, replica_of(cluster) as replica:
+        standby = cluster.standby()
+        wait_caught_up(cluster.leader(), replica.start())
+        eventually(lambda: standby.status()["format"] == standby.status()["newest_format"])
+        must(standby, "cluster", "drain")
+        must(standby, "cluster", "resume")
+        eventually(lambda: on_node(standby, "users", "list")[0] == 0)

@@ -437,7 +437,8 @@ impl Handler for Handling {
                 let status = membership.status();
                 status.role == Role::Leader && status.drain != Drain::Off
             };
-            header.listener == super::HTTP && membership.is_some_and(is_drained_leader)
+            [super::HTTP, super::LOCAL_HTTP].contains(&&*header.listener)
+                && membership.is_some_and(is_drained_leader)
         };
         match self.serve.get() {
             Some((serves, _)) if *serves.borrow() || is_operator() => Ok(()),
