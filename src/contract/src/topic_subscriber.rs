@@ -11,9 +11,6 @@ pub trait TopicSubscriber {
     /// Settles messages that the user may not read, without sending them.
     fn withhold(&mut self, delivery: &Delivery);
 
-    /// Whether the session delivers nothing for this binding until a new check allows it.
-    fn is_suspended(&self, exchange: &str, key: &str) -> bool;
-
     /// The user's permissions may have changed.
     fn permissions_changed(&mut self);
 

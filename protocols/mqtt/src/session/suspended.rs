@@ -2,7 +2,6 @@
 //!
 //! MQTT cannot tell a client that a subscription has ended, so it will not subscribe again. The
 //! subscription stays in the session, and is retried until it is allowed or the client unsubscribes.
-//! Its binding stays too, because the permission may return while the client is offline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +15,6 @@ use super::notes::{self, Options};
 use super::resume::Resuming;
 use super::shared::queue_of;
 use crate::codec::topic::Filter;
-use crate::convert::topic::swapped_text;
 
 /// Authentication backends announce no changes. Each refusal also renews the finding.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -105,21 +103,14 @@ impl MqttSession {
         }
     }
 
-    /// Whether all subscriptions with this binding are suspended, so that it delivers nothing.
-    pub(super) fn is_binding_suspended(&self, exchange: &str, key: &str) -> bool {
-        let filter = swapped_text(key);
-        let is_shared = |text: &str| Filter::parse(text).is_ok_and(|it| it.filter == filter);
-        **self.source_of(&filter) == *exchange
-            && self.suspended(&filter).is_some()
-            && self.subscriptions.filters.active(&filter).is_none()
-            && !self.subscriptions.shared.iter().any(|(text, _)| is_shared(text))
-    }
-
-    /// Stops an unshared subscription. Its messages are rejected while the client is connected.
+    /// Stops an unshared subscription. Its queued messages are rejected.
     pub(super) fn suspend_filter(&mut self, filter: &str, options: Options) {
         self.subscriptions.filters.activate(filter, None);
         if options.lane().is_acknowledged() {
             self.subscriptions.filters.has_revoked = true;
+            let change =
+                TopologyChange::Unbind(self.binding(filter, self.lane_queue(options.lane())));
+            self.commands.push_back(Command::Topology { token: Token::SILENT, change });
         }
         if self.subscriptions.filters.asked(filter).is_some() {
             self.suspend(filter, options);

@@ -32,10 +32,6 @@ impl TopicSubscriber for MqttSession {
         }
     }
 
-    fn is_suspended(&self, exchange: &str, key: &str) -> bool {
-        self.is_binding_suspended(exchange, key)
-    }
-
     fn permissions_changed(&mut self) {
         self.retry_suspended();
         self.check_refused();

@@ -81,12 +81,6 @@ impl Connection {
             access.decided();
             let is_stale = access.is_login_stale()
                 && self.common.settings.borrow().is_enabled(Behaviour::ClientDefaults);
-            let error = match (next, self.session.topic_subscriber()) {
-                (Use::Topic(Action::Read, exchange, key), Some(subscriber)) => {
-                    error.filter(|_| !subscriber.is_suspended(exchange, key))
-                }
-                _ => error,
-            };
             match (error, next) {
                 (None, _) => {}
                 // An outage of the backend revokes nothing.
