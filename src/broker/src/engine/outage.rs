@@ -45,8 +45,9 @@ impl Engine {
             return;
         }
         tracing::warn!(
-            "no majority has responded for cluster.hold: disconnecting clients. Transient messages \
-             and non-durable queues are kept unless there is an election"
+            "the leader has lost contact with a majority of the cluster for longer than \
+             cluster.hold, and is disconnecting its clients; check the other nodes and the network. \
+             Transient messages and non-durable queues are kept unless there is an election"
         );
         self.leads.send_replace(false);
         leading.outage =
@@ -81,7 +82,9 @@ impl Engine {
             return;
         }
         leading.outage = None;
-        tracing::info!("a majority has responded: serving clients again in the same term");
+        tracing::info!(
+            "the leader has regained contact with a majority of the cluster, and accepts clients again"
+        );
         self.leads.send_replace(true);
     }
 }
