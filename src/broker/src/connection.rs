@@ -319,7 +319,7 @@ impl Connection {
                 _ => None,
             };
             match event {
-                Event::Deliveries(deliveries) if self.screens_deliveries() => {
+                Event::Deliveries(deliveries) if self.must_screen(&deliveries) => {
                     self.screen(cx, deliveries)
                 }
                 event => self.session.handle_event(now, event),

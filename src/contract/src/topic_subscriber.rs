@@ -1,12 +1,19 @@
 //! Sessions whose read permissions can be checked at delivery.
 
-use isthmus_model::{CommandError, Delivery};
+use isthmus_model::{CommandError, ConsumerId, Delivery};
 
 /// A session that receives only from subscriptions to topics. The driver may then check topic
 /// permissions for each message instead of for each subscription.
 pub trait TopicSubscriber {
     /// The exchange whose topic permissions apply to a message with `routing_key`.
     fn exchange_of(&self, routing_key: &str) -> &str;
+
+    /// Whether `consumer` may get messages of a subscription that has ended. No check of a
+    /// subscription covers these leftovers, so the driver checks each one.
+    fn may_deliver_leftovers(&self, consumer: ConsumerId) -> bool;
+
+    /// Whether such a consumer's message with `routing_key` belongs to no current subscription.
+    fn is_leftover(&self, routing_key: &str) -> bool;
 
     /// Settles messages that the user may not read, without sending them.
     fn withhold(&mut self, delivery: &Delivery);

@@ -62,7 +62,7 @@ behaviours! {
         "All MQTT 3 clients get at most 20 unfinished QoS 2 deliveries, not only those that \
          announce a bridge. Mosquitto's bridges drop further messages. Consumers are disconnected \
          when LDAP no longer accepts their user or password. An MQTT client whose subscription was \
-         refused is disconnected once it is allowed, so that it subscribes again. A consumer timeout \
+         refused gets it once it is allowed, or is disconnected if it is shared. A consumer timeout \
          closes an AMQP 0-9-1 channel instead of cancelling the consumer. When a raised or removed \
          `message-ttl` is lowered again, queued messages return to the TTL that they arrived with. \
          SNS keeps the messages of a subscriber that was deleted or lost its permission. A manual \

@@ -62,8 +62,8 @@ pub struct Will {
 
 /// Something that a protocol notes in a session, durably if the session is kept: a key of its own
 /// and what stands under it. The broker looks only into an
-/// [`OFFSET_NOTE`](crate::stream::OFFSET_NOTE), and counts each
-/// [`CLAIM_NOTE`](crate::mqtt::CLAIM_NOTE).
+/// [`OFFSET_NOTE`](crate::stream::OFFSET_NOTE), and reports each
+/// [`CLAIM_NOTE`](crate::mqtt::CLAIM_NOTE) and [`SUSPENDED_NOTE`](crate::mqtt::SUSPENDED_NOTE).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// Under which it stands; at most [`NOTE_KEY_BYTES_MAX`] bytes.

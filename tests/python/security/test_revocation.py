@@ -146,8 +146,11 @@ def test_a_resumed_mqtt_session_gets_only_permitted_topics(own_isthmus):
     assert publish_and_resume("secret", "open") == "open"
     # The subscription was unbound, and returns with the first connection that may have it.
     restrict(broker, "device")
+    broker.restart()
+    eventually(lambda: "Client device is offline" in findings(broker, "subscription_suspended"))
     assert publish_and_resume("secret", "open") == "open"
     assert publish_and_resume("secret") == "secret"
+    eventually(lambda: not findings(broker, "subscription_suspended"))
 
 
 @pytest.mark.parametrize("resubscribes", [False, True])
@@ -173,7 +176,7 @@ def test_a_suspended_mqtt_subscription_resumes_with_its_permission(isthmus, user
 
 
 @pytest.mark.parametrize("prefix", ["", "$share/g/"])
-def test_a_refused_mqtt_subscriber_is_reported_and_reconnects_with_its_permission(isthmus, user, prefix):
+def test_a_refused_mqtt_subscriber_is_reported_and_recovers_with_its_permission(isthmus, user, prefix):
     restrict(isthmus, user, read="^typo$")
     with mqtt_as(isthmus, user) as client, Mqtt(isthmus.ports["mqtt"], user=user, password="secret") as other:
         assert client.subscribe(prefix + user) == other.subscribe(prefix + user) == 0x87
@@ -182,8 +185,13 @@ def test_a_refused_mqtt_subscriber_is_reported_and_reconnects_with_its_permissio
         restrict(isthmus, user, read="^another typo$")
         assert client.receives_nothing(0.2)
         restrict(isthmus, user)
-        assert client.read(DISCONNECT).body[0] == 0x98
+        if prefix:
+            assert client.read(DISCONNECT).body[0] == 0x98
+        else:
+            eventually(lambda: other.publish(user, b"new") == 0 and not client.receives_nothing(0.1))
+            assert client.receive().payload == b"new"
         assert other.ping()
+        assert other.receives_nothing()
     with mqtt_as(isthmus, user) as client:
         assert client.subscribe(prefix + user) == 1
 
@@ -200,6 +208,37 @@ def test_the_backlog_of_a_forbidden_mqtt_subscription_stays_withheld_after_unsub
         assert client.unsubscribe(f"{user}/secret") == 0
     with mqtt_as(isthmus, user, lasts_s=60) as client:
         assert [client.receive().payload for _ in range(2)] == [b"open"] * 2
+    mqtt_as(isthmus, user).disconnect()
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+@pytest.mark.parametrize("revoked", ["nothing", "topic", "exchange"])
+def test_the_backlog_of_an_ended_mqtt_subscription_needs_its_permission(isthmus, user, revoked, reconnects):
+    with contextlib.ExitStack() as stack, Mqtt(isthmus.ports["mqtt"]) as publisher:
+        client = stack.enter_context(mqtt_as(isthmus, user, lasts_s=60, receive_maximum=1))
+        assert client.subscribe(f"{user}/+") == 1
+        for level in "open", "secret", "open", "secret":
+            publisher.publish(f"{user}/{level}", level.encode())
+        first = client.receive()
+        assert client.unsubscribe(f"{user}/+") == 0
+        if reconnects:
+            client.settle(first)
+            client.receive()
+            stack.close()
+        if revoked == "topic":
+            restrict(isthmus, user, read="open$")
+        elif revoked == "exchange":
+            permit(isthmus, user, read="^mqtt-")
+        if reconnects:
+            client = stack.enter_context(mqtt_as(isthmus, user, lasts_s=60, receive_maximum=1))
+        else:
+            client.settle(first)
+        expected = {"nothing": [b"secret", b"open", b"secret"], "topic": [b"open"], "exchange": []}
+        for payload in expected[revoked]:
+            delivery = client.receive()
+            assert delivery.payload == payload
+            client.settle(delivery)
+        assert client.receives_nothing()
     mqtt_as(isthmus, user).disconnect()
 
 

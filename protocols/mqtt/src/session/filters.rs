@@ -12,6 +12,7 @@ use super::by_filter::ByFilter;
 use super::lanes::Lane;
 use super::notes::Options;
 use crate::codec::Qos;
+use crate::codec::topic::Filter;
 use crate::convert::topic::swapped_text;
 
 /// Topics in the cache. When it is full it is emptied, which costs a walk for each topic.
@@ -19,6 +20,9 @@ const CACHED_MAX: usize = 1024;
 
 /// Longer topics are not cached: they are rare, and could be used to fill the memory.
 const CACHED_BYTES_MAX: usize = 256;
+
+/// Up to this many filters, comparing each one is faster than the walk.
+const COMPARED_MAX: u32 = 8;
 
 /// A filter's state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +80,8 @@ pub(super) struct Filters {
     with_id: u32,
     /// Whether a stored subscription has lost its permission. Its lane may still hold its messages.
     pub(super) has_revoked: bool,
+    /// A bit for each lane that may hold messages of a subscription that has ended.
+    lanes_with_leftovers: u8,
     /// How many are active of each class, in the order of the classes; none that has none.
     classes: Vec<(Class, u32)>,
     /// `None` until something is looked for.
@@ -144,6 +150,9 @@ impl Filters {
             self.all.remove(filter);
         }
         if let Some(before) = before {
+            if options.is_none_or(|options| options.lane() != before.lane()) {
+                self.expect_leftovers(before.lane());
+            }
             self.count(Class::of(&before), -1);
             self.with_id -= u32::from(before.id.is_some());
         }
@@ -152,6 +161,27 @@ impl Filters {
             self.with_id += u32::from(options.id.is_some());
         }
         self.cache = None;
+    }
+
+    pub(super) fn expect_leftovers(&mut self, lane: Lane) {
+        self.lanes_with_leftovers |= 1 << lane.number();
+    }
+
+    /// Whether `lane` would deliver messages that no subscription's permission check covers.
+    pub(super) fn may_deliver_leftovers(&self, lane: Lane) -> bool {
+        !self.has_revoked && self.lanes_with_leftovers & 1 << lane.number() != 0
+    }
+
+    /// Whether an active filter matches `routing_key`.
+    pub(super) fn matches(&self, routing_key: &str) -> bool {
+        let topic = swapped_text(routing_key);
+        if self.asked <= COMPARED_MAX {
+            let mut active = self.all.from("").filter(|(_, entry)| entry.active.is_some());
+            return active.any(|(filter, _)| Filter { group: None, filter }.matches(&topic));
+        }
+        let mut is_found = false;
+        self.for_each_match(&topic, |_| is_found = true);
+        is_found
     }
 
     /// One of `class` more, or less.
@@ -325,7 +355,6 @@ mod tests {
 
     use super::*;
     use crate::codec::RetainHandling;
-    use crate::codec::topic::Filter;
 
     fn options(qos: Qos, id: Option<u32>) -> Options {
         Options {
@@ -371,6 +400,7 @@ mod tests {
                 .filter(|(_, filter)| Filter { group: None, filter }.matches(&topic))
                 .map(|(id, _)| id as u32 + 1)
                 .collect();
+            prop_assert_eq!(all.matches(&swapped_text(&topic)), !expected.is_empty());
             prop_assert_eq!(found, expected);
         }
     }

@@ -8,7 +8,7 @@
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
-//! | `v` | | from format 6: a lane may hold messages of a forbidden subscription that has ended |
+//! | `v` filter | | from format 6: the subscription is suspended, and its binding is removed |
 //! | `u` | | the session is imported, and its client has not connected yet |
 //! | `import` | | the progress of that import, which only the importer reads |
 //! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |
@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use isthmus_model::Note;
-use isthmus_model::mqtt::CLAIM_NOTE;
+use isthmus_model::mqtt::{CLAIM_NOTE, SUSPENDED_NOTE};
 use isthmus_model::stream::OFFSET_NOTE;
 
 use super::lanes::Lane;
@@ -29,7 +29,7 @@ const RECORDED: u8 = b'r';
 const CLAIMED: u8 = CLAIM_NOTE;
 const UNUSED: u8 = b'u';
 const QUEUED_QOS0: u8 = b'o';
-const REVOKED: u8 = b'v';
+const SUSPENDED: u8 = SUSPENDED_NOTE;
 
 const NO_LOCAL: u8 = 0x04;
 const RETAIN_AS_PUBLISHED: u8 = 0x08;
@@ -110,7 +110,7 @@ pub(super) enum StoredNote<'a> {
     Claimed(u16, &'a [u8]),
     Unused,
     QueuedQos0,
-    Revoked,
+    Suspended(&'a str),
 }
 
 /// Reads `note`; `None` for one that a later version has written.
@@ -132,7 +132,7 @@ pub(super) fn read(note: &Note) -> Option<StoredNote<'_>> {
         }
         RECORDED => packet_id().map(StoredNote::Recorded),
         QUEUED_QOS0 => Some(StoredNote::QueuedQos0),
-        REVOKED => Some(StoredNote::Revoked),
+        SUSPENDED => std::str::from_utf8(key).ok().map(StoredNote::Suspended),
         UNUSED => Some(StoredNote::Unused),
         CLAIMED => Some(StoredNote::Claimed(packet_id()?, note.value.as_deref()?)),
         _ => None,
@@ -194,9 +194,9 @@ pub(super) fn queued_qos0(is_there: bool) -> Note {
     mark(QUEUED_QOS0, &[], is_there)
 }
 
-/// That a lane may hold messages of a forbidden subscription that has ended.
-pub(super) fn revoked() -> Note {
-    mark(REVOKED, &[], true)
+/// Whether a subscription is suspended, and its binding is removed.
+pub(super) fn suspended(filter: &str, is_there: bool) -> Note {
+    mark(SUSPENDED, filter.as_bytes(), is_there)
 }
 
 #[cfg(test)]

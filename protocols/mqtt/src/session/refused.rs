@@ -1,7 +1,7 @@
 //! Subscriptions that a SUBACK has refused for lack of permission.
 //!
-//! Most clients ignore that and subscribe only after connecting. So such a client is reported while
-//! it stays connected, and disconnected once the subscription is allowed.
+//! Most clients ignore that, and some do not ask again even after reconnecting. So such a client is
+//! reported while it stays connected, and gets the subscription once it is allowed (section 4.5).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,12 @@ use isthmus_model::{Action, ClientProblem, Time, Use};
 
 use super::MqttSession;
 use super::connect::Phase;
+use super::notes::Options;
 use super::replays::Source;
 use super::resume::Resuming;
 use super::suspended::RETRY_INTERVAL;
 use crate::ReasonCode;
+use crate::codec::Subscription;
 use crate::codec::topic::Filter;
 use crate::convert::topic::swapped_text;
 
@@ -27,11 +29,17 @@ const FIRST_CHECK: Duration = Duration::from_millis(100);
 /// The same after a failure of the authentication backend.
 const FIRST_CHECK_IN_OUTAGE: Duration = Duration::from_secs(10);
 
+#[derive(Debug)]
+struct Wanted {
+    options: Options,
+    /// Whether a check has failed too. If not, the refusal had another cause, and subscribing would
+    /// only repeat it.
+    has_failed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Refused {
-    /// Whether a check of each filter has failed too. If not, the refusal had another cause, and
-    /// reconnecting would only repeat it.
-    by_filter: BTreeMap<Box<str>, bool>,
+    by_filter: BTreeMap<Box<str>, Wanted>,
     check_at: Time,
 }
 
@@ -43,7 +51,12 @@ impl Refused {
 
 impl MqttSession {
     /// Remembers a filter whose subscription has failed with `error`.
-    pub(super) fn remember_refused(&mut self, filter: Box<str>, error: &CommandError) {
+    pub(super) fn remember_refused(
+        &mut self,
+        filter: Box<str>,
+        options: Options,
+        error: &CommandError,
+    ) {
         let (has_failed, delay) = match error {
             CommandError::Refused(_) => (false, FIRST_CHECK),
             CommandError::Unavailable(_) => (true, FIRST_CHECK_IN_OUTAGE),
@@ -52,7 +65,7 @@ impl MqttSession {
         let check_at = self.checks_refused_at().min(self.now + delay);
         let refused = &mut self.resuming.get_or_insert_default().refused;
         if refused.by_filter.len() < FILTERS_MAX {
-            refused.by_filter.insert(filter, has_failed);
+            refused.by_filter.insert(filter, Wanted { options, has_failed });
             refused.check_at = check_at;
         }
     }
@@ -92,13 +105,21 @@ impl MqttSession {
     /// Handles the result of a check.
     pub(super) fn check_done(&mut self, text: &str, result: &Result<Reply, CommandError>) {
         let refused = self.resuming.as_mut().and_then(|it| it.refused.by_filter.get_mut(text));
-        let Some(has_failed) = refused else { return };
-        *has_failed |= result.is_err();
-        if result.is_ok() && *has_failed && self.has_client_defaults {
-            let why = "a refused subscription is allowed now; reconnect and subscribe again";
-            self.disconnect(ReasonCode::ADMINISTRATIVE_ACTION, Some(why));
-        } else {
-            self.report(ClientProblem::Suspended, text);
+        let Some(wanted) = refused else { return };
+        wanted.has_failed |= result.is_err();
+        if result.is_err() || !wanted.has_failed || !self.has_client_defaults {
+            return self.report(ClientProblem::Suspended, text);
         }
+        // A client that has dropped its handler would discard the messages of the whole group.
+        if Filter::parse(text).is_ok_and(|filter| filter.group.is_some()) {
+            let why = "a refused subscription is allowed now; reconnect and subscribe again";
+            return self.disconnect(ReasonCode::ADMINISTRATIVE_ACTION, Some(why));
+        }
+        let Options { qos, no_local, retain_as_published, retain_handling, id, .. } =
+            wanted.options;
+        let subscription =
+            Subscription { filter: text, qos, no_local, retain_as_published, retain_handling };
+        self.flush();
+        self.subscribe_all(None, &mut std::iter::once(subscription), id);
     }
 }

@@ -74,7 +74,9 @@ impl MqttSession {
                     self.gathered.get_or_insert_default().notes.push(notes::unused(false));
                 }
                 Some(StoredNote::QueuedQos0) => had_queued_qos0 = true,
-                Some(StoredNote::Revoked) => self.subscriptions.filters.has_revoked = true,
+                Some(StoredNote::Suspended(filter)) => {
+                    self.resuming.get_or_insert_default().suspended.noted.insert(filter.into());
+                }
                 None => {}
             }
         }
@@ -124,6 +126,7 @@ impl MqttSession {
         for lane in &lanes {
             if lane.is_acknowledged() {
                 self.open_window();
+                self.subscriptions.filters.expect_leftovers(*lane);
             }
             let change = TopologyChange::DeclareOwnQueue(self.lane_def(*lane));
             self.ask_again(Resuming::Lane, |token| Command::Topology { token, change });
@@ -191,6 +194,9 @@ impl MqttSession {
             && let Some(attach) = self.attach_replay(*consumer)
         {
             self.ask_again(what.clone(), |token| Command::Attach(Attach { token, ..attach }));
+        }
+        if let (Resuming::Filter(filter, _), Ok(_)) = (&what, result) {
+            self.take_suspended(filter);
         }
         let Err(error) = result else { return true };
         let is_system = match &what {

@@ -101,7 +101,7 @@ struct Grants {
 #[derive(Debug)]
 struct Answered {
     is_subscribe: bool,
-    packet_id: u16,
+    packet_id: Option<u16>,
     reasons: Vec<u8>,
     /// Commands that are not done.
     waits_for: usize,
@@ -109,7 +109,8 @@ struct Answered {
 
 impl Answered {
     fn write(&self, version: Version, out: &mut Vec<u8>) -> Result<(), TooLong> {
-        let (packet_id, properties, reasons) = (self.packet_id, Properties::NONE, &self.reasons);
+        let Some(packet_id) = self.packet_id else { return Ok(()) };
+        let (properties, reasons) = (Properties::NONE, &self.reasons);
         if self.is_subscribe {
             SubAck { packet_id, properties, reasons }.write(version, out)
         } else {
@@ -142,7 +143,7 @@ impl Subscriptions {
     /// Whether a SUBSCRIBE or UNSUBSCRIBE with this packet identifier is not answered.
     pub(super) fn is_asking(&self, packet_id: u16) -> bool {
         let mut answers = self.requests.iter().flat_map(|requests| requests.answers.values());
-        answers.any(|answer| answer.packet_id == packet_id)
+        answers.any(|answer| answer.packet_id == Some(packet_id))
     }
 
     fn bytes(&self) -> usize {
@@ -176,9 +177,20 @@ impl MqttSession {
             self.refuse_request(true, packet.packet_id, count);
             return Ok(());
         }
-        let request = self.request(true, packet.packet_id);
+        self.subscribe_all(Some(packet.packet_id), &mut packet.subscriptions.iter(), id);
+        Ok(())
+    }
+
+    /// Without a packet identifier, the client gets no SUBACK.
+    pub(super) fn subscribe_all(
+        &mut self,
+        packet_id: Option<u16>,
+        subscriptions: &mut dyn Iterator<Item = Subscription<'_>>,
+        id: Option<u32>,
+    ) {
+        let request = self.request(true, packet_id);
         let mut grants = Grants::default();
-        for (index, subscription) in packet.subscriptions.iter().enumerate() {
+        for (index, subscription) in subscriptions.enumerate() {
             self.forget_refused(subscription.filter);
             let reason = match self.check_subscription(&subscription) {
                 Ok(filter) if self.is_replay(filter.filter) => {
@@ -213,7 +225,6 @@ impl MqttSession {
         self.note(request, grants.notes);
         self.commands.extend(grants.recalls.into_iter().map(Command::Recall));
         self.answer_if_done(request);
-        Ok(())
     }
 
     fn check_subscription<'a>(
@@ -378,7 +389,7 @@ impl MqttSession {
         if self.is_in_use(packet.packet_id) {
             return self.refuse_request(false, packet.packet_id, packet.filters.iter().count());
         }
-        let request = self.request(false, packet.packet_id);
+        let request = self.request(false, Some(packet.packet_id));
         let mut noted = Vec::new();
         for (index, filter) in packet.filters.iter().enumerate() {
             self.forget_refused(filter);
@@ -403,7 +414,6 @@ impl MqttSession {
                 let queue = self.lane_queue(before.lane());
                 let change = TopologyChange::Unbind(self.binding(filter, queue));
                 let step = Step::Unbind { filter: filter.into() };
-                noted.extend(self.revoked_note().filter(|_| was_suspended));
                 self.ask(request, index, step, |token| Command::Topology { token, change });
                 true
             } else {
@@ -421,14 +431,14 @@ impl MqttSession {
 
     /// Answers a request for `count` filters whose packet identifier is in use.
     fn refuse_request(&mut self, is_subscribe: bool, packet_id: u16, count: usize) {
-        let request = self.request(is_subscribe, packet_id);
+        let request = self.request(is_subscribe, Some(packet_id));
         for _ in 0..count {
             self.tell(request, ReasonCode::PACKET_IDENTIFIER_IN_USE);
         }
         self.answer_if_done(request);
     }
 
-    fn request(&mut self, is_subscribe: bool, packet_id: u16) -> u64 {
+    fn request(&mut self, is_subscribe: bool, packet_id: Option<u16>) -> u64 {
         let requests = self.subscriptions.requests.get_or_insert_default();
         requests.last += 1;
         let answered = Answered { is_subscribe, packet_id, reasons: Vec::new(), waits_for: 0 };
@@ -483,13 +493,13 @@ impl MqttSession {
                 None
             }
             Err(error) => {
-                let filter = self.filter_of(&step);
+                let wanted = self.subscription_of(&step);
                 let reason = self.step_failed(step, &error);
-                if let Some(filter) = filter
+                if let Some((filter, options)) = wanted
                     && !self.subscriptions.has(&filter)
                     && self.suspended(&filter).is_none()
                 {
-                    self.remember_refused(filter, &error);
+                    self.remember_refused(filter, options, &error);
                 }
                 reason
             }
@@ -508,12 +518,14 @@ impl MqttSession {
         Ok(())
     }
 
-    /// The filter that a step subscribes to.
-    fn filter_of(&self, step: &Step) -> Option<Box<str>> {
+    /// The filter that a step subscribes to, and its options.
+    fn subscription_of(&self, step: &Step) -> Option<(Box<str>, Options)> {
+        let Subscriptions { shared, replays, .. } = &self.subscriptions;
         match step {
-            Step::Bind { filter, .. } | Step::Join { filter } => Some(filter.clone()),
-            Step::FindStream { consumer, .. } | Step::Replay { consumer, .. } => {
-                self.subscriptions.replays.get(*consumer).map(|replay| Box::from(&*replay.filter))
+            Step::Bind { filter, options } => Some((filter.clone(), *options)),
+            Step::Join { filter } => Some((filter.clone(), shared.get(filter)?.options)),
+            Step::FindStream { consumer, options } | Step::Replay { consumer, options } => {
+                Some((Box::from(&*replays.get(*consumer)?.filter), *options))
             }
             _ => None,
         }

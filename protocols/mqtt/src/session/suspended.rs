@@ -2,12 +2,13 @@
 //!
 //! MQTT cannot tell a client that a subscription has ended, so it will not subscribe again. The
 //! subscription stays in the session, and is retried until it is allowed or the client unsubscribes.
+//! Only a connection retries it, so a note lets the health checks report it for an offline client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use isthmus_contract::{Command, CommandError, Reply, Token, TopologyChange};
-use isthmus_model::{ClientProblem, Note, Time};
+use isthmus_model::{ClientProblem, Time};
 
 use super::MqttSession;
 use super::connect::Phase;
@@ -23,12 +24,14 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Suspended {
     /// By filter, share name included.
     by_filter: BTreeMap<Box<str>, Options>,
+    /// The filters that have a [note](notes::suspended).
+    pub(super) noted: BTreeSet<Box<str>>,
     retry_at: Time,
 }
 
 impl Suspended {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_filter.is_empty()
+        self.by_filter.is_empty() && self.noted.is_empty()
     }
 }
 
@@ -46,12 +49,16 @@ impl MqttSession {
     }
 
     pub(super) fn take_suspended(&mut self, filter: &str) -> Option<Options> {
-        self.resuming.as_mut()?.suspended.by_filter.remove(filter)
+        let suspended = &mut self.resuming.as_mut()?.suspended;
+        if suspended.noted.remove(filter) {
+            self.gathered.get_or_insert_default().notes.push(notes::suspended(filter, false));
+        }
+        suspended.by_filter.remove(filter)
     }
 
     pub(super) fn retries_at(&self) -> Time {
         let suspended = self.resuming.as_ref().map(|resuming| &resuming.suspended);
-        suspended.filter(|it| !it.is_empty()).map_or(Time::NEVER, |it| it.retry_at)
+        suspended.filter(|it| !it.by_filter.is_empty()).map_or(Time::NEVER, |it| it.retry_at)
     }
 
     /// Asks for each suspended subscription again.
@@ -112,18 +119,17 @@ impl MqttSession {
                 TopologyChange::Unbind(self.binding(filter, self.lane_queue(options.lane())));
             self.commands.push_back(Command::Topology { token: Token::SILENT, change });
         }
-        if self.subscriptions.filters.asked(filter).is_some() {
-            self.suspend(filter, options);
-        } else if let Some(note) = self.revoked_note() {
-            self.gathered.get_or_insert_default().notes.push(note);
+        if self.subscriptions.filters.asked(filter).is_none() {
+            return;
         }
-    }
-
-    /// Keeps later connections from delivering the backlog of a suspended subscription that ends.
-    pub(super) fn revoked_note(&self) -> Option<Note> {
+        self.suspend(filter, options);
         let has_format_6 = self.incoming.stores_digests;
-        (self.subscriptions.filters.has_revoked && self.client.lasts && has_format_6)
-            .then(notes::revoked)
+        if has_format_6
+            && options.lane().is_acknowledged()
+            && self.resuming.get_or_insert_default().suspended.noted.insert(filter.into())
+        {
+            self.gathered.get_or_insert_default().notes.push(notes::suspended(filter, true));
+        }
     }
 
     /// Stops receiving from a group. The session still holds its queue, which keeps its backlog.

@@ -2,7 +2,7 @@
 
 use isthmus_contract::{CommandError, Delivery, TopicSubscriber};
 use isthmus_model::mqtt::Reserved;
-use isthmus_model::{DiscardReason, Outcome};
+use isthmus_model::{ConsumerId, DiscardReason, Outcome};
 
 use super::MqttSession;
 use super::lanes::Lane;
@@ -13,6 +13,16 @@ use crate::ReasonCode;
 impl TopicSubscriber for MqttSession {
     fn exchange_of(&self, routing_key: &str) -> &str {
         self.exchange_for(Reserved::of_key(routing_key))
+    }
+
+    fn may_deliver_leftovers(&self, consumer: ConsumerId) -> bool {
+        let filters = &self.subscriptions.filters;
+        Lane::from_number(consumer.0).is_some_and(|lane| filters.may_deliver_leftovers(lane))
+    }
+
+    fn is_leftover(&self, routing_key: &str) -> bool {
+        // A `$` topic is never delivered without a matching filter.
+        !routing_key.starts_with('$') && !self.subscriptions.filters.matches(routing_key)
     }
 
     fn withhold(&mut self, delivery: &Delivery) {

@@ -1,11 +1,11 @@
-//! Checks the topic of each delivery against the user's read permissions: see
-//! [`DeliveryChecks`](crate::DeliveryChecks).
+//! Checks the topic of each delivery against the user's read permissions: all of them with
+//! [`DeliveryChecks`](crate::DeliveryChecks), and otherwise those of subscriptions that have ended.
 
 use std::collections::VecDeque;
 use std::task::Context;
 
-use isthmus_contract::Event;
-use isthmus_model::Delivery;
+use isthmus_contract::{Event, TopicSubscriber};
+use isthmus_model::{Action, Delivery, Resource};
 
 use super::Connection;
 use crate::access::{Denied, PendingCheck};
@@ -19,7 +19,17 @@ pub(super) struct Screening {
 }
 
 impl Connection {
-    /// Whether deliveries must pass [`Connection::screen`].
+    /// Whether `deliveries` must pass [`Connection::screen`].
+    pub(super) fn must_screen(&mut self, deliveries: &[Delivery]) -> bool {
+        // Deliveries that wait must not be overtaken.
+        self.is_screening()
+            || self.screens_deliveries()
+            || self.session.topic_subscriber().is_some_and(|subscriber| {
+                deliveries.iter().any(|delivery| has_leftovers(subscriber, delivery))
+            })
+    }
+
+    /// Whether every delivery is checked.
     pub(super) fn screens_deliveries(&mut self) -> bool {
         self.common.delivery_checks.is_some() && self.session.topic_subscriber().is_some()
     }
@@ -51,7 +61,18 @@ impl Connection {
                 break;
             };
             let key = topic_of(delivery, 0);
-            let checked = match access.check_delivery(subscriber.exchange_of(key), key) {
+            let exchange = subscriber.exchange_of(key);
+            let checked = if subscriber.may_deliver_leftovers(delivery.consumer)
+                && subscriber.is_leftover(key)
+            {
+                let checked = access.check(Action::Read, Resource::Exchange(exchange));
+                checked.and_then(|()| access.check_delivery(exchange, key))
+            } else if self.common.delivery_checks.is_some() {
+                access.check_delivery(exchange, key)
+            } else {
+                Ok(())
+            };
+            let checked = match checked {
                 Ok(()) => Ok(()),
                 Err(Denied::Refused(error)) => Err(error),
                 Err(Denied::Pending(asking)) => {
@@ -89,6 +110,14 @@ impl Connection {
         }
         moved
     }
+}
+
+fn has_leftovers(subscriber: &dyn TopicSubscriber, delivery: &Delivery) -> bool {
+    let mut previous = None;
+    subscriber.may_deliver_leftovers(delivery.consumer)
+        && (0..delivery.len)
+            .map(|offset| topic_of(delivery, offset))
+            .any(|key| previous.replace(key) != Some(key) && subscriber.is_leftover(key))
 }
 
 /// The routing key under which the message at `offset` is delivered.

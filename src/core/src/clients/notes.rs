@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use isthmus_model::mqtt::CLAIM_NOTE;
+use isthmus_model::mqtt::{CLAIM_NOTE, SUSPENDED_NOTE};
 use isthmus_model::stream::OFFSET_NOTE;
 use isthmus_model::{CommandError, Note};
 
@@ -70,6 +70,13 @@ impl Notes {
         let keys = self.map.range::<Key, _>(&*FIRST..).map(|((_, key), _)| key);
         keys.take_while(|key| key.starts_with(&[CLAIM_NOTE])).filter(|key| key.len() == 3).count()
             as u64
+    }
+
+    /// The filter of an MQTT session's first suspended subscription.
+    pub fn first_suspended(&self) -> Option<&str> {
+        static FIRST: LazyLock<Key> = LazyLock::new(|| key_of(&[SUSPENDED_NOTE].as_slice().into()));
+        let ((_, key), _) = self.map.range::<Key, _>(&*FIRST..).next()?;
+        str::from_utf8(key.strip_prefix(&[SUSPENDED_NOTE])?).ok()
     }
 
     /// Sets `note`, or removes it if it has no value.

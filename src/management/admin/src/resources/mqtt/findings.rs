@@ -35,7 +35,7 @@ pub(crate) async fn check(api: &Api) -> Result<Vec<Finding>, ApiError> {
     Ok(culprits.iter().map(of_culprit).chain(of_stores).collect())
 }
 
-/// Finds the sessions that strand messages.
+/// Finds the offline sessions that strand or miss messages.
 #[derive(Debug, Default)]
 pub(crate) struct Stranded {
     /// Those of the last scan. They are checked again in every evaluation.
@@ -55,12 +55,20 @@ impl Stranded {
         let (this, found) = spawn_blocking(move || {
             if this.next_scan.is_none_or(|due| now >= due) {
                 let all = pace::each(sessions.iter());
-                let holding = all.filter(|(_, session)| session.notes.claims() > 0);
-                this.suspects = holding.map(|(key, _)| key.clone()).collect();
+                let suspects = all.filter(|(_, session)| {
+                    session.notes.claims() > 0 || session.notes.first_suspended().is_some()
+                });
+                this.suspects = suspects.map(|(key, _)| key.clone()).collect();
                 this.next_scan = Some(now + PAUSE_PER_SESSION.mul_f64(sessions.len() as f64));
             }
-            let examine = |key| of_session(key, sessions.get(key)?, &mqtt);
-            let found = pace::each(&this.suspects).filter_map(examine).collect();
+            let found = pace::each(&this.suspects)
+                .filter_map(|key| Some((key, sessions.get(key)?)))
+                .filter(|(_, session)| session.presence != Presence::Connected)
+                .flat_map(|(key, session)| {
+                    [of_claims(key, session, &mqtt), of_suspended(key, session)]
+                })
+                .flatten()
+                .collect();
             (this, found)
         })
         .await?;
@@ -70,10 +78,7 @@ impl Stranded {
 }
 
 /// Reports an offline member of a shared subscription that holds QoS 2 messages.
-fn of_session(key: &ClientKey, session: &Client, mqtt: &MqttMapping) -> Option<Finding> {
-    if session.presence == Presence::Connected {
-        return None;
-    }
+fn of_claims(key: &ClientKey, session: &Client, mqtt: &MqttMapping) -> Option<Finding> {
     let count = Some(session.notes.claims()).filter(|count| *count > 0)?;
     let mut subscriptions =
         session.notes.iter().filter_map(|note| (mqtt.stored_subscription)(&note));
@@ -91,6 +96,21 @@ fn of_session(key: &ClientKey, session: &Client, mqtt: &MqttMapping) -> Option<F
          With QoS 1, other members take over such messages.",
     );
     Some(finding.after(STRANDED_GRACE))
+}
+
+fn of_suspended(key: &ClientKey, session: &Client) -> Option<Finding> {
+    let filter = quoted(session.notes.first_suspended()?);
+    Some(Finding::new(
+        Kind::SubscriptionSuspended,
+        About::MqttClient((Arc::clone(&key.vhost), Arc::clone(&key.client))),
+        format!("Client {} is offline and has a suspended subscription", key.client),
+        format!(
+            "{filter} was forbidden at its last connection. Messages for it are not queued until \
+             the client reconnects, even if the permission has been restored."
+        ),
+        "Grant the permission, and publish the messages again after the client has reconnected. If \
+         the restriction is intended, remove the subscription from the client, or delete its session.",
+    ))
 }
 
 fn who(ClientName { user, client, .. }: &ClientName) -> String {
