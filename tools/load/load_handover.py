@@ -30,7 +30,7 @@ from load_streams import isthmus
 from test_pressure import PeakRss
 
 PAIRS = 5
-# At 128 MiB, three nodes set brief alarms (docs/performance.md).
+# At 128 MiB, three nodes set brief alarms (docs/internals/benchmarks.md).
 MEMORY_MIB = 256
 SIZE = 4096
 MESSAGES = 10 * MEMORY_MIB * 2**20 // SIZE
