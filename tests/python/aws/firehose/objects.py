@@ -84,6 +84,11 @@ class FunctionHandler(BaseHTTPRequestHandler):
         # The broker may have been killed.
         with contextlib.suppress(OSError, json.JSONDecodeError):
             event = json.loads(self.rfile.read(int(self.headers["content-length"])))
+            if any(name in self.path for name in self.server.throttled.copy()):
+                self.send_response(429)
+                self.send_header("content-length", "0")
+                self.end_headers()
+                return
             found = [run for name, run in self.server.by_name.copy().items() if name in self.path]
             body = json.dumps(found[0](event) if found else {"Type": "User"}).encode()
             self.send_response(200 if found else 404)
@@ -102,6 +107,7 @@ class Functions(Server):
         super().__init__(FunctionHandler)
         self.url = f"http://127.0.0.1:{self.port}"
         self.by_name: dict[str, Callable[[dict], Any]] = {}
+        self.throttled: set[str] = set()
 
     def add(self, function: Callable[[dict], Any]) -> dict[str, Any]:
         """Registers a function of the event, and returns the processor that invokes it."""

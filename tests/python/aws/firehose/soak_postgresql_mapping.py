@@ -8,6 +8,7 @@ from broker import Broker
 from helpers import eventually
 from releases import release_binary_or_skip
 
+from .destinations import processing
 from .objects import PATIENCE_S, settings
 from .programs import running_postgresql
 from .streams import client
@@ -225,6 +226,31 @@ def test_an_upsert_waits_for_the_end_of_an_outage(broker, server):
         return str(Operator(broker).findings("delivery_stream", stream.name))
 
     eventually(lambda: "overwrites newer rows" in findings(), PATIENCE_S)
+
+
+def test_an_upsert_waits_for_a_throttled_function(broker, server, functions):
+    def transform(event):
+        return {"records": [record | {"result": "Ok"} for record in event["records"]]}
+
+    table, function = Table(server, "id int PRIMARY KEY, n int"), functions.add(transform)
+    name = function["Parameters"][0]["ParameterValue"].rpartition(":")[2]
+    function["Parameters"].append({"ParameterName": "NumberOfRetries", "ParameterValue": "0"})
+    stream = table.stream(broker, "JSON 'auto' ON CONFLICT (id) DO UPDATE")
+    update(stream, **processing(function))
+    functions.throttled.add(name)
+    stream.put(*encoded({"id": 1, "n": 1}))
+    stream.wait_until(broker, lambda now: now["failed_attempts"] >= 2 or now["error_records"])
+    functions.throttled.remove(name)
+    stream.put(*encoded({"id": 1, "n": 2}))
+    stream.wait_until(broker, lambda now: now["delivered"] + now["error_records"] == 2)
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    stream.wait_for(broker, delivered=2)
+    assert table.rows() == [(1, 2)]
+
+    # A record that makes the function fail does not hold up the others.
+    functions.by_name[name] = lambda event: transform(event) if "YmFk" not in str(event) else 0
+    stream.put(b"bad", *encoded({"id": 1, "n": 3}))
+    stream.wait_for(broker, delivered=3, error_records=1)
 
 
 def test_lines_are_upserted_into_an_identity_key(broker, server):

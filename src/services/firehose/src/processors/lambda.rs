@@ -12,6 +12,7 @@ use isthmus_notify::{Failure, Lambda};
 use isthmus_outbound::aws::FunctionArn;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{Batch, Item, Parameters, Stage};
 use crate::delivery::{Delivery, runs};
@@ -19,7 +20,7 @@ use crate::error_records::{ErrorRecord, PROCESSING_FAILED, Reason};
 use crate::isolation::{Blame, Refusal, Sender, send_all};
 use crate::plan::{Origin, Step};
 use crate::retries::{PAUSE_MAX, Problem, Retries, quote};
-use crate::settings::Kind;
+use crate::settings::{Kind, Target};
 use crate::{Invalid, Plan, blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -127,6 +128,28 @@ struct Calls<'c> {
     results: BTreeMap<usize, Batch>,
 }
 
+impl Calls<'_> {
+    /// Upserts wait for the end of throttling or an outage, since a later redrive would overwrite
+    /// newer rows. A timeout is not waited out, because a record may cause it.
+    async fn call_in_order(&self, event: Bytes) -> Result<Bytes, Refusal> {
+        let upserts =
+            matches!(&self.delivery.settings.target, Target::Database(it) if it.upserts());
+        let keeps_order = upserts && self.delivery.plan.queued.is_empty();
+        let mut retries = self.delivery.endless_retries();
+        loop {
+            let start = Instant::now();
+            match call(self.lambda, &self.function.arn, event.clone()).await {
+                Err((Blame::Destination, problem))
+                    if keeps_order && !problem.is_final && start.elapsed() < TIMEOUT =>
+                {
+                    retries.pause(&problem.message, PAUSE_MAX).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
 impl<'c> Sender<'c> for Calls<'c> {
     fn send(&mut self, range: Range<usize>) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
@@ -136,7 +159,7 @@ impl<'c> Sender<'c> for Calls<'c> {
             let event = blocking(move || event(&plan, &id, &given)).await;
             let attempts = self.retries.attempts() + 1;
             let is_last = attempts > self.function.retries;
-            let body = call(self.lambda, &self.function.arn, event).await;
+            let body = self.call_in_order(event).await;
             let body = body.map_err(|(blame, problem)| (blame, problem.final_if(is_last)))?;
             let batch = blocking(move || read_result(&body, &items, attempts)).await;
             let batch = batch.map_err(|problem| (Blame::Crash, problem.final_if(is_last)))?;
