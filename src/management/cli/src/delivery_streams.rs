@@ -120,7 +120,7 @@ pub enum StreamsCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
-    /// Delete all records in the error queue
+    /// Delete all records in the error queue, which may have their only copy
     PurgeErrors {
         /// The delivery stream name
         name: String,
@@ -246,8 +246,14 @@ pub(super) fn streams(
             }
         }
         StreamsCommand::PurgeErrors { name, confirm } => {
-            confirm.ask(broker, &format!("Delete all error records of '{name}'"))?;
-
+            // If the status cannot be read, the next request reports why.
+            let records = match broker.get::<DeliveryStreamStatus>(&path(name, "")) {
+                Ok(status) => counted(status.reading.error_queue.records, "error record"),
+                Err(_) => "all error records".to_owned(),
+            };
+            let action =
+                format!("The error queue may have the only copy. Delete {records} of '{name}'");
+            confirm.ask(broker, &action)?;
             broker.delete(&path(name, "/errors"))?;
             format!("error queue of {name} purged")
         }

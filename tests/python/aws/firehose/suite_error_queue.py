@@ -13,6 +13,7 @@ from broker import Broker
 from helpers import eventually
 from kinesis.objects import Stream
 from kinesis.suite_restore import back_up
+from test_cli import Cli
 
 from .destinations import Endpoint, Request, aggregate, processing, processor
 from .objects import ERROR_QUEUE, NO_BUFFERING, PATIENCE_S, Functions, put, settings
@@ -146,7 +147,9 @@ def test_a_redrive_survives_kills_and_transforms_nothing_twice(
     eventually(lambda: not hidden_streams(Operator(broker)), PATIENCE_S)
 
 
-def test_a_full_queue_pauses_deliveries_and_drops_nothing(broker: Broker, store: Store) -> None:
+def test_a_full_queue_pauses_deliveries_and_drops_nothing(
+    broker: Broker, store: Store, tmp_path: Path
+) -> None:
     operator, bad = Operator(broker), [letter * 600_000 for letter in (b"a", b"b")]
     stream = DeliveryStream(client(broker), to_bucket("one", **ERROR_QUEUE, **GUNZIP))
     stream.put(*bad, gzip.compress(b"good"))
@@ -157,7 +160,11 @@ def test_a_full_queue_pauses_deliveries_and_drops_nothing(broker: Broker, store:
     operator.api("POST", f"{errors_path(stream)}/redrive")
     status = stream.wait_for(broker, state="failed", redriven=2)
     assert status["error_queue"]["records"] == 2 and not store.puts
-    operator.cli("delivery-streams", "purge-errors", stream.name)
+    purge = f"delivery-streams purge-errors {stream.name}"
+    code, screen = Cli(broker, tmp_path).on_terminal(purge, "n")
+    assert code != 0 and "only copy. Delete 2 error records" in screen
+    assert stream.status(broker)["error_queue"]["records"] == 2
+    assert "only copy" not in operator.cli(*purge.split())
     settled(broker, stream, 0, delivered=1, purged=2)
     assert "is empty" in operator.cli("delivery-streams", "errors", stream.name)
     audited = str(operator.get("activity"))
