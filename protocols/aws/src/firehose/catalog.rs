@@ -11,6 +11,7 @@ use tokio::sync::{RwLockReadGuard, watch};
 
 use super::definition::{Arn, Definition, from_table};
 use super::delivery::error_queue::ErrorStreams;
+use super::delivery::{Progress, Rewind};
 use super::not_found;
 use super::status::Activity;
 use crate::common::error::Error;
@@ -49,6 +50,17 @@ impl DeliveryStream {
         let guard = shared.firehose().changing.read().await;
         let missing = || not_found(&shared.accounts.of(&self.key.vhost), &self.key.name);
         shared.firehose().catalog.current(self).map(|_| guard).ok_or_else(missing)
+    }
+
+    /// As it is stored, with the notes that wait for data format 6.
+    pub(super) fn rewind(&self, shared: &Shared) -> Rewind {
+        let unstored = self.activity.unstored_notes.lock().clone();
+        let progress = Progress::of(&shared.firehose().catalog.settings(), &self.key);
+        let mut rewind = progress.map(|progress| progress.rewind).unwrap_or_default();
+        if let Some(notes) = unstored {
+            rewind.notes = notes;
+        }
+        rewind
     }
 
     /// Returns its error queue, and updates that in its status.

@@ -4,7 +4,7 @@
 //!   Kinesis stream, or a hidden stream that `put` appends to. `schemas` describe Parquet files, and
 //!   `definitions` exports and imports both.
 //! - **Requests** are `operations`, which check `access` and make `changes`. Operators also manage
-//!   `error_records`, and `replay` the source.
+//!   `error_records`, `replay` the source, and acknowledge `losses`.
 //! - **The `delivery`** runs on the leader, and reports its `status`. What is sent, and how, is the job
 //!   of the crate `isthmus_firehose`.
 
@@ -15,6 +15,7 @@ mod definition;
 pub(crate) mod definitions;
 mod delivery;
 mod error_records;
+mod losses;
 mod management;
 mod operations;
 mod parameters;

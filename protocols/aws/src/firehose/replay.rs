@@ -42,14 +42,15 @@ pub(super) async fn request(
             started.oldest_at = Some(started.oldest_at.map_or(arrived_ms, |ms| ms.min(arrived_ms)));
         }
     }
-    if started.records == 0 {
-        return Ok(started);
-    }
+    let Some(oldest_ms) = started.oldest_at else { return Ok(started) };
     let change = Change::begin(shared, None).await;
     let stream = change.current(&stream)?;
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let mut progress = progress.ok_or(CommandError::NotLeader)?;
+    progress.rewind = stream.rewind(shared);
+    progress.rewind.notes.losses.clear_since(oldest_ms);
     offsets.into_iter().for_each(|(id, offset)| progress.rewind.request_replay(id, offset));
+    *stream.activity.unstored_notes.lock() = None;
     change.write(Progress::key(&stream.key), Some(to_table(&progress))).await?;
     stream.activity.wake.notify_one();
     Ok(started)

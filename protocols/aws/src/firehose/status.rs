@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::catalog::DeliveryStream;
 use super::delivery::error_queue::ErrorStreams;
-use super::delivery::{Backlog, Watched};
+use super::delivery::{Backlog, Notes, Watched};
 use crate::common::shared::Shared;
 
 /// A failure, or the reason for error records.
@@ -33,6 +33,8 @@ pub(super) struct Activity {
     pub(super) wake: Notify,
     /// The session that appends direct puts.
     pub(super) writer: Mutex<Option<Client>>,
+    /// Only until the cluster uses data format 6.
+    pub(super) unstored_notes: Mutex<Option<Notes>>,
 }
 
 /// The part of a [`DeliveryReading`] that the task knows.
@@ -51,11 +53,6 @@ pub(super) struct Report {
     /// See [`DatabaseStatus`].
     pub(super) time_zone: Option<String>,
     pub(super) replaced_identity: Option<String>,
-    pub(super) last_rollback_ms: Option<u64>,
-    pub(super) lost_replay_ms: Option<u64>,
-    pub(super) lost_redrive_ms: Option<u64>,
-    pub(super) positions_missing_ms: Option<u64>,
-    pub(super) table_replaced_ms: Option<u64>,
 }
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
@@ -75,11 +72,6 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             error_prefix_failure,
             time_zone,
             replaced_identity,
-            last_rollback_ms,
-            lost_replay_ms,
-            lost_redrive_ms,
-            positions_missing_ms,
-            table_replaced_ms,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
         let buffering = stream.destination.buffering();
@@ -109,16 +101,22 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 prefix_error: error_prefix_failure
                     .filter(|_| errors.open.is_some() && !stream.destination.queues_errors()),
             },
-            database: stream.destination.mapping_name().map(|mapping| DatabaseStatus {
-                mapping: mapping.to_owned(),
-                upserts: stream.destination.upserts(),
-                time_zone,
-                replaced_identity,
-                last_rollback_at: last_rollback_ms,
-                lost_replay_from: lost_replay_ms,
-                lost_redrive_from: lost_redrive_ms,
-                positions_missing_at: positions_missing_ms,
-                table_replaced_at: table_replaced_ms,
+            database: stream.destination.mapping_name().map(|mapping| {
+                let losses = stream.rewind(shared).notes.losses;
+                DatabaseStatus {
+                    mapping: mapping.to_owned(),
+                    upserts: stream.destination.upserts(),
+                    time_zone,
+                    replaced_identity,
+                    last_rollback_at: losses.last_rollback_ms,
+                    reloaded_records: losses.reloaded,
+                    missing_records: losses.expired + losses.redriven,
+                    lost_replay_from: losses.lost_replay_ms,
+                    lost_redrive_from: losses.lost_redrive_ms,
+                    positions_missing_at: losses.positions_missing_ms,
+                    positions_outdated_at: losses.positions_outdated_ms,
+                    table_replaced_at: losses.table_replaced_ms,
+                }
             }),
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,

@@ -97,7 +97,7 @@ pub struct DeliveryReading {
     pub database: Option<DatabaseStatus>,
 }
 
-/// The state of a PostgreSQL destination.
+/// The state of a PostgreSQL destination. Its losses stay until they are acknowledged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseStatus {
     /// How records become rows: `standard` or `legacy`.
@@ -110,15 +110,23 @@ pub struct DatabaseStatus {
     /// An identity column for which an inherited legacy mapping ignores the records' values.
     #[serde(default)]
     pub replaced_identity: Option<String>,
-    /// When this leader last found that the database had lost committed records.
+    /// When the broker last found that the database had lost committed records.
     pub last_rollback_at: Option<u64>,
-    /// The beginning of a replay that this rollback has undone. The next replay clears it.
+    /// The records that were reloaded then.
+    #[serde(default)]
+    pub reloaded_records: u64,
+    /// The most records that rollbacks have lost and that were not reloaded.
+    #[serde(default)]
+    pub missing_records: u64,
+    /// The beginning of a replay that a rollback has undone. A replay from there clears it.
     pub lost_replay_from: Option<u64>,
-    /// When the oldest redriven record arrived that was lost and not reloaded. A replay clears it.
+    /// When the oldest missing record of a redrive arrived. A replay from there clears it.
     pub lost_redrive_from: Option<u64>,
-    /// When this leader last found no positions in the offsets table. A replay clears it.
+    /// When the broker last found no positions in the offsets table. A replay clears it.
     pub positions_missing_at: Option<u64>,
-    /// When this leader last found a new table with the old positions. A replay clears it.
+    /// When it last found older positions after a change of the destination. A replay clears it.
+    pub positions_outdated_at: Option<u64>,
+    /// When it last found a new table with the old positions. A replay clears it.
     pub table_replaced_at: Option<u64>,
 }
 

@@ -120,6 +120,11 @@ pub enum StreamsCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
+    /// Acknowledge the rows that PostgreSQL may lack, which ends their finding
+    AcknowledgeLosses {
+        /// The delivery stream name
+        name: String,
+    },
     /// Delete all records in the error queue, which may have their only copy
     PurgeErrors {
         /// The delivery stream name
@@ -245,6 +250,10 @@ pub(super) fn streams(
                 }
             }
         }
+        StreamsCommand::AcknowledgeLosses { name } => {
+            broker.delete(&path(name, "/losses"))?;
+            format!("losses of {name} acknowledged")
+        }
         StreamsCommand::PurgeErrors { name, confirm } => {
             // If the status cannot be read, the next request reports why.
             let records = match broker.get::<DeliveryStreamStatus>(&path(name, "")) {
@@ -366,9 +375,11 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
         show_field("mapping", &database.mapping);
         show_field("reloaded records", &stream.counts.reloaded);
         show_field("last rollback", &time(database.last_rollback_at));
+        show_field("missing records", &database.missing_records);
         show_field("lost replay from", &time(database.lost_replay_from));
         show_field("lost redrive from", &time(database.lost_redrive_from));
         show_field("positions missing", &time(database.positions_missing_at));
+        show_field("positions outdated", &time(database.positions_outdated_at));
         show_field("table replaced", &time(database.table_replaced_at));
     }
     show_field("failed attempts", &stream.counts.failed_attempts);

@@ -103,6 +103,8 @@ pub struct DatabaseState {
     pub is_behind: bool,
     /// `None` for a view, or without an offsets table.
     pub tables: Option<TableIds>,
+    /// The schema of the offsets table, if that exists.
+    pub schema: Option<String>,
     /// The zone in which it reads times without one, unless that is UTC or was chosen explicitly.
     pub time_zone: Option<String>,
     /// An identity column whose values an inherited legacy mapping has replaced in this delivery.

@@ -229,6 +229,7 @@ def test_a_lost_redrive_is_reported(broker, table):
     table.run("TRUNCATE t")
     replay(broker, stream, found["reason"].partition("--from ")[2], 4)
     wait_for_rows(table, range(-2, 2))
+    eventually(lambda: finding(broker, stream)["severity"] == "warning", PATIENCE_S)
 
 
 @pytest.mark.parametrize("cause", ["constraint", "outage"])
@@ -316,6 +317,102 @@ def test_another_database_is_no_rollback(broker, server, table):
     assert other.rows() == [(5,)]
 
 
+def point_at(stream, name):
+    update(stream, CopyCommand={"DataTableName": name, "CopyOptions": "JSON 'auto'"})
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+@pytest.mark.parametrize("change", ["table", "move", "copied_positions", "search_path", "database"])
+def test_a_reverted_change_is_no_rollback(broker, server, table, change, is_idle):
+    def go_to(schema, before):
+        if change == "database":
+            url = other.url if schema == "b" else table.url
+            return update(stream, ClusterJDBCURL=url, Password="s3cret")
+        if change != "table":
+            table.run(f"ALTER TABLE {before}.t SET SCHEMA {schema}")
+        if change == "search_path":
+            return table.run(f"ALTER DATABASE {table.name} SET search_path = {schema}")
+        return point_at(stream, f"{schema}.t")
+
+    stream, other = table.stream(broker), Table(server, "n int")
+    load(broker, stream, range(5))
+    table.run("CREATE SCHEMA b")
+    if change == "table":
+        table.run("CREATE TABLE b.t (n int)")
+    if change == "copied_positions":
+        offsets = "isthmus_firehose_offsets"
+        table.run(f"CREATE TABLE b.{offsets} (LIKE {offsets} INCLUDING ALL)")
+        table.run(f"INSERT INTO b.{offsets} TABLE {offsets}")
+    go_to("b", "public")
+    load(broker, stream, range(5, 10))
+    go_to("public", "b")
+    table.back_up()
+    if is_idle:
+        stream.wait_until(broker, lambda now: now["database"]["positions_outdated_at"])
+    stream.put(*numbered([10]))
+    rows = [*range(5), 10] if change in ("table", "database") else range(11)
+    wait_for_rows(table, rows)
+    settled(broker, stream, 0, delivered=11, reloaded=0)
+    eventually(lambda: "older positions" in finding(broker, stream)["reason"], PATIENCE_S)
+
+    table.restore()
+    stream.put(*numbered([11]))
+    wait_for_rows(table, [*rows, 11])
+
+
+def test_a_standby_at_another_address_is_reloaded(broker, table):
+    stream = table.stream(broker)
+    load(broker, stream, range(5))
+    table.back_up()
+    load(broker, stream, range(5, 10))
+    table.url, table.name = table.url.replace(table.name, f"{table.name}_copy"), f"{table.name}_copy"
+    update(stream, ClusterJDBCURL=table.url, Password="s3cret")
+    stream.put(*numbered([10]))
+    wait_for_rows(table, range(11))
+
+
+@pytest.mark.parametrize("loss", ["positions", "table", "redrive"])
+def test_a_loss_is_reported_until_it_is_acknowledged(tmp_path, table, loss):
+    def restart():
+        broker.kill()
+        broker.start()
+        stream.firehose = client(broker)
+
+    with Broker(tmp_path / "data", settings("")) as broker:
+        stream = table.stream(broker)
+        stream.put(*numbered([-1, 0]))
+        settled(broker, stream, 1, delivered=1)
+        table.run("ALTER TABLE t DROP CONSTRAINT positive")
+        table.back_up()
+        Operator(broker).cli("delivery-streams", "redrive", stream.name)
+        settled(broker, stream, 0, delivered=2)
+        if loss == "redrive":
+            table.restore()
+        elif loss == "table":
+            table.run("DROP TABLE t; CREATE TABLE t (n int)")
+        else:
+            table.run("DROP TABLE isthmus_firehose_offsets")
+        since = next_second()
+        load(broker, stream, [1])
+        before = finding(broker, stream)
+        restart()
+        load(broker, stream, [2])
+        if loss == "redrive":
+            # This replay does not cover the lost record.
+            replay(broker, stream, since, 2)
+        after, operator = finding(broker, stream), Operator(broker)
+        assert (after["severity"], after["reason"]) == (before["severity"], before["reason"])
+
+        path = f"api/delivery-streams/%2F/{stream.name}/losses"
+        assert operator.request("DELETE", path, user=operator.user(".*"))[0] in (401, 403)
+        operator.cli("delivery-streams", "acknowledge-losses", stream.name)
+        eventually(lambda: not operator.findings("delivery_stream", stream.name), PATIENCE_S)
+        assert "delivery_stream_losses" in str(operator.get("activity"))
+        restart()
+        database = stream.status(broker)["database"]
+        assert not any(value for name, value in database.items() if name != "mapping"), database
+
+
 @pytest.mark.parametrize("deletes_positions", [False, True])
 def test_a_reset_offset_counts_only_what_is_loaded(broker, table, deletes_positions):
     source = Stream(client(broker, "kinesis"))
@@ -368,6 +465,7 @@ def test_reloads_and_replays_survive_failovers(tmp_path, table):
 
         stream.wait_for(fail_over(table.restore), reloaded=50, delivered=50)
         wait_for_rows(table, range(100))
+        assert "covers 50 records" in finding(fail_over(), stream)["reason"]
 
         table.run("DELETE FROM t WHERE n >= 50")
         words = ["delivery-streams", "replay", stream.name, "--from", since]

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_firehose::{Checkpoint, Position, Positions, Redriven, TableIds};
+use isthmus_firehose::{Checkpoint, DatabaseState, Position, Positions, Redriven, TableIds};
 use isthmus_model::QueueId;
 use isthmus_model::stream::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::backlog::ShardState;
 use super::plan::{Plan, Range};
+use crate::firehose::losses::Losses;
 
 /// How many finished redrives and removed shards are remembered, to report their loss.
 const FORMER_SHARDS_MAX: usize = 16;
@@ -38,6 +39,25 @@ pub(in crate::firehose) struct Rewind {
     redrives: BTreeMap<u32, BTreeMap<u32, Redriven>>,
     /// As last seen since the last replay.
     pub(super) tables: Option<TableIds>,
+    #[serde(skip_serializing_if = "Notes::is_empty")]
+    pub(in crate::firehose) notes: Notes,
+}
+
+/// The part of a [`Rewind`] that is stored only with data format 6.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::firehose) struct Notes {
+    pub(in crate::firehose) losses: Losses,
+    /// The schema of the offsets table that has confirmed the positions.
+    schema: Option<String>,
+    /// The older positions that the destination had when the delivery stream was pointed at it.
+    outdated: Positions,
+}
+
+impl Notes {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Notes::default()
+    }
 }
 
 /// The part of a shard that the database has confirmed.
@@ -63,14 +83,41 @@ struct Replayed {
 pub(super) struct Reload {
     pub(super) offsets: Vec<(Arc<str>, Option<Offset>)>,
     pub(super) records: u64,
-    /// The records that the source no longer has, and redriven ones that the reload does not cover.
-    pub(super) lost: u64,
+    /// The records that the source no longer has.
+    pub(super) expired: u64,
+    /// The redriven records that the reload does not cover.
+    pub(super) redriven: u64,
+    /// Whether its positions are from before the delivery stream was pointed at it.
+    pub(super) is_outdated: bool,
     /// Whether it has no positions, so that nobody knows which rows it has.
     pub(super) lacks_positions: bool,
     /// When the first record of a replay arrived that the database has lost.
     pub(super) lost_replay_ms: Option<u64>,
-    /// When the first redriven record among the `lost` ones arrived in the source.
-    pub(super) lost_redrive_ms: Option<u64>,
+    /// When the first of the `redriven` records arrived in the source.
+    lost_redrive_ms: Option<u64>,
+}
+
+impl Reload {
+    pub(super) fn is_rollback(&self) -> bool {
+        self.records + self.expired + self.redriven > 0 || self.lost_replay_ms.is_some()
+    }
+
+    pub(super) fn add_to(&self, losses: &mut Losses, now_ms: u64) {
+        let earliest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+        if self.lacks_positions {
+            losses.positions_missing_ms = Some(now_ms);
+        }
+        if self.is_outdated {
+            losses.positions_outdated_ms = Some(now_ms);
+        }
+        if self.is_rollback() {
+            (losses.last_rollback_ms, losses.reloaded) = (Some(now_ms), self.records);
+            losses.expired += self.expired;
+            losses.redriven += self.redriven;
+            losses.lost_replay_ms = earliest(losses.lost_replay_ms, self.lost_replay_ms);
+            losses.lost_redrive_ms = earliest(losses.lost_redrive_ms, self.lost_redrive_ms);
+        }
+    }
 }
 
 impl Rewind {
@@ -118,11 +165,16 @@ impl Rewind {
         self.replay.clear();
         // A replay is how a new table gets its rows.
         self.tables = None;
+        self.notes.losses.clear_unknown();
+    }
+
+    pub(super) fn is_confirmed_by(&self, target: &str) -> bool {
+        target == self.target
     }
 
     /// Whether the table of `target` was replaced while its positions stayed.
     pub(super) fn is_table_replaced(&self, target: &str, found: TableIds) -> bool {
-        target == self.target
+        self.is_confirmed_by(target)
             && self.tables.is_some_and(|it| {
                 it.offsets == found.offsets && it.destination != found.destination
             })
@@ -138,15 +190,17 @@ impl Rewind {
         }
     }
 
-    /// Notes the `positions` of `target` after it has loaded `ranges`.
+    /// Notes the `state` of `target` after it has loaded `ranges`.
     pub(super) fn confirm(
         &mut self,
-        (target, positions): (&str, &Positions),
+        (target, state): (&str, &DatabaseState),
         ranges: &[Range],
         has_sub_records: bool,
         is_current: impl Fn(QueueId) -> bool,
     ) {
+        let positions = &state.positions;
         target.clone_into(&mut self.target);
+        self.notes.schema.clone_from(&state.schema);
         self.has_sub_records |= has_sub_records;
         self.lacks_positions = false;
         for range in ranges {
@@ -184,12 +238,25 @@ impl Rewind {
         self.redrives.retain(|shard, _| self.loaded.contains_key(shard));
     }
 
-    /// Goes back to the positions that were `found` in `target`.
+    /// Whether the positions of `target` belong to another destination, and so prove no loss: they
+    /// are in another schema, or at another address and older than all that was confirmed. A promoted
+    /// standby has a new address too, but shares some of the confirmed records.
+    fn is_other_destination(&self, target: &str, state: &DatabaseState) -> bool {
+        let precedes = |(number, loaded): (&u32, &Loaded)| {
+            let first = (loaded.first_ms, loaded.first);
+            state.positions.get(number).is_none_or(|it| (it.arrived_ms, it.offset) < first)
+        };
+        self.notes.schema.is_some() && self.notes.schema != state.schema
+            || !self.is_confirmed_by(target) && self.loaded.iter().all(precedes)
+    }
+
+    /// Goes back to the positions in the `state` of `target`.
     pub(super) fn roll_back(
         &mut self,
-        (target, found): (&str, &Positions),
+        (target, state): (&str, &DatabaseState),
         shards: &[ShardState],
     ) -> Reload {
+        let found = &state.positions;
         let by_id = BTreeMap::from_iter(shards.iter().map(|shard| (shard.id.0, shard)));
         let (epoch, mut reload) = (self.epoch(), Reload::default());
         // The replay of 0.4.0: someone has deleted the positions, and reset the offset.
@@ -206,6 +273,12 @@ impl Rewind {
             return Reload { lacks_positions: self.lacks_positions, ..reload };
         };
         self.lacks_positions = false;
+        // The later records went to another table, or to this one while it was elsewhere.
+        if self.is_other_destination(target, state) {
+            self.loaded.clear();
+            self.notes.outdated.clone_from(found);
+            return Reload { is_outdated: true, ..reload };
+        }
         // A database from before the last replay ends it, unless it has yet to load anything.
         if self.loaded.values().any(|it| it.last.epoch == epoch) {
             self.epoch = Some(found_epoch);
@@ -221,7 +294,8 @@ impl Rewind {
             if found.is_none() && is_reset(loaded) {
                 return false;
             }
-            let (mut missing, end) = (loaded.first_missing(found), loaded.last.offset + 1);
+            let own = found.filter(|it| self.notes.outdated.get(number) != Some(it));
+            let (mut missing, end) = (loaded.first_missing(own), loaded.last.offset + 1);
             let replayed = loaded.replayed.take_if(|it| found.is_none_or(|at| at.epoch < it.epoch));
             match replayed.filter(|it| it.first < missing) {
                 // The database has the beginning of the replay in another shard.
@@ -238,12 +312,12 @@ impl Rewind {
                 None if self.redrives.contains_key(number) => {
                     lost_redrives.push((*number, end.saturating_sub(missing)));
                 }
-                None => reload.lost += end.saturating_sub(missing),
+                None => reload.expired += end.saturating_sub(missing),
                 Some(shard) => {
-                    reload.lost += shard.first.min(end).saturating_sub(missing);
+                    reload.expired += shard.first.min(end).saturating_sub(missing);
                     // The database skips the sub-records that it has.
                     let is_partial = has_sub_records
-                        && found.is_some_and(|it| it.epoch == next_epoch && it.offset < missing);
+                        && own.is_some_and(|it| it.epoch == next_epoch && it.offset < missing);
                     let from = (missing - u64::from(is_partial)).max(shard.first);
                     if from < shard.position() {
                         reload.records += shard.position() - from;
@@ -279,7 +353,7 @@ impl Rewind {
                     reload.lost_redrive_ms.into_iter().chain([records.first_ms]).min();
             }
         }
-        reload.lost += lost.min(lacked);
+        reload.redriven += lost.min(lacked);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isthmus_api::firehose::DeliveryState;
 use isthmus_aws_mapping::sequence::Position;
-use isthmus_broker::{Client, FORMAT_5, RestorePause, Unrestricted};
+use isthmus_broker::{Client, FORMAT_5, FORMAT_6, RestorePause, Unrestricted};
 use isthmus_firehose::{
     self as sinks, Destination, ErrorQueue, Outcome, Record, Step, TableSchema,
 };
@@ -416,11 +416,10 @@ impl Worker {
                 .replaced_identity
                 .clone_from(&state.replaced_identity);
             if state.is_behind {
-                return self.reload(&target, &state.positions).await.map(|()| Duration::ZERO);
+                return self.reload(&target, state).await.map(|()| Duration::ZERO);
             }
             let has_sub_records = *records_deaggregated > 0;
-            self.store_positions(&target, &ranges, &state.positions, redriven, has_sub_records)
-                .await?;
+            self.store_positions(&target, &ranges, state, redriven, has_sub_records).await?;
         }
         match outcome {
             Some(outcome) => self.complete(&ranges, count, outcome).await.map(|()| Duration::ZERO),
@@ -668,7 +667,11 @@ impl Worker {
         let source = self.stream.def.source_stream().map(str::to_owned);
         let mut progress = Progress { source, plan: self.plan.clone(), rewind: self.rewind() };
         edit(&mut progress);
-        operator.set(Progress::key(key), Some(to_table(&progress))).await.map_err(refusal)
+        let is_older = self.shared.broker.format().in_use < FORMAT_6;
+        let unstored = is_older.then(|| std::mem::take(&mut progress.rewind.notes));
+        operator.set(Progress::key(key), Some(to_table(&progress))).await.map_err(refusal)?;
+        *self.stream.activity.unstored_notes.lock() = unstored.filter(|notes| !notes.is_empty());
+        Ok(())
     }
 }
 

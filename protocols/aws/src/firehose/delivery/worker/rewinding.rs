@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_firehose::{DatabaseState, Positions, Redriven};
+use isthmus_broker::FORMAT_6;
+use isthmus_firehose::{DatabaseState, Redriven};
 use tokio::time::{Instant, timeout};
 
 use super::{Input, SLEEP_MAX, Worker};
@@ -47,8 +48,7 @@ impl DatabaseChecks {
 
 impl Worker {
     pub(super) fn rewind(&self) -> Rewind {
-        let progress = Progress::of(&self.shared.firehose().catalog.settings(), &self.stream.key);
-        progress.map(|progress| progress.rewind).unwrap_or_default()
+        self.stream.rewind(&self.shared)
     }
 
     /// Returns whether a replay was requested, and has started now.
@@ -79,9 +79,6 @@ impl Worker {
         .await?;
         let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
         tracing::info!(vhost, name, "Firehose replay started");
-        let mut report = self.stream.activity.report.lock();
-        (report.positions_missing_ms, report.lost_replay_ms) = (None, None);
-        (report.table_replaced_ms, report.lost_redrive_ms) = (None, None);
         Ok(true)
     }
 
@@ -96,7 +93,9 @@ impl Worker {
         let Some(tables) = state.tables.filter(|it| Some(*it) != rewind.tables) else {
             return Ok(());
         };
-        if rewind.is_table_replaced(target, tables) {
+        let (is_replaced, now_ms) =
+            (rewind.is_table_replaced(target, tables), self.shared.env.now_ms());
+        if is_replaced {
             let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
             tracing::warn!(
                 vhost,
@@ -104,9 +103,14 @@ impl Worker {
                 "the PostgreSQL table was replaced; nothing is reloaded, so replay the delivery \
                  stream if rows are missing"
             );
-            self.stream.activity.report.lock().table_replaced_ms = Some(self.shared.env.now_ms());
         }
-        self.edit_progress(|progress| progress.rewind.tables = Some(tables)).await
+        self.edit_progress(|Progress { rewind, .. }| {
+            rewind.tables = Some(tables);
+            if is_replaced {
+                rewind.notes.losses.table_replaced_ms = Some(now_ms);
+            }
+        })
+        .await
     }
 
     /// Stores what the database `target` has confirmed.
@@ -114,7 +118,7 @@ impl Worker {
         &mut self,
         target: &str,
         ranges: &[Range],
-        positions: &Positions,
+        state: &DatabaseState,
         redriven: &BTreeMap<u32, Redriven>,
         has_sub_records: bool,
     ) -> Result<(), Error> {
@@ -122,8 +126,7 @@ impl Worker {
         let shards = self.look(ranges).await.map(|(shards, _)| shards).unwrap_or_default();
         let current = BTreeSet::from_iter(shards.iter().map(|shard| shard.id));
         self.edit_progress(|Progress { rewind, .. }| {
-            rewind
-                .confirm((target, positions), ranges, has_sub_records, |id| current.contains(&id));
+            rewind.confirm((target, state), ranges, has_sub_records, |id| current.contains(&id));
             if self.input == Input::ErrorQueue {
                 rewind.confirm_redrive(ranges, redriven);
             }
@@ -132,7 +135,11 @@ impl Worker {
     }
 
     /// Moves the offsets back to the positions that were `found` in the database `target`.
-    pub(super) async fn reload(&mut self, target: &str, found: &Positions) -> Result<(), Error> {
+    pub(super) async fn reload(
+        &mut self,
+        target: &str,
+        found: &DatabaseState,
+    ) -> Result<(), Error> {
         let (shards, _) = self.look(&[]).await?;
         let reload = self.rewind().roll_back((target, found), &shards);
         if reload.lacks_positions {
@@ -146,11 +153,14 @@ impl Worker {
         if !reload.offsets.is_empty() {
             self.store_plan(None).await?;
             self.edit_progress(|progress| progress.rewind.begin_rereading(&shards)).await?;
-            self.store_offsets(reload.offsets).await?;
+            self.store_offsets(reload.offsets.clone()).await?;
         }
-        self.edit_progress(|progress| drop(progress.rewind.roll_back((target, found), &shards)))
-            .await?;
-        let (reloaded, lost) = (reload.records, reload.lost);
+        let now_ms = self.shared.env.now_ms();
+        self.edit_progress(|Progress { rewind, .. }| {
+            rewind.roll_back((target, found), &shards).add_to(&mut rewind.notes.losses, now_ms);
+        })
+        .await?;
+        let (reloaded, lost) = (reload.records, reload.expired + reload.redriven);
         let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
         if reload.lacks_positions {
             tracing::warn!(
@@ -159,10 +169,16 @@ impl Worker {
                 "PostgreSQL has no positions in isthmus_firehose_offsets; nothing is reloaded, so \
                  replay the delivery stream if rows are missing"
             );
-            self.stream.activity.report.lock().positions_missing_ms =
-                Some(self.shared.env.now_ms());
         }
-        if reloaded + lost > 0 || reload.lost_replay_ms.is_some() {
+        if reload.is_outdated {
+            tracing::warn!(
+                vhost,
+                name,
+                "the new PostgreSQL destination has older positions; nothing is reloaded, so \
+                 replay the delivery stream if rows are missing"
+            );
+        }
+        if reload.is_rollback() {
             tracing::warn!(
                 vhost,
                 name,
@@ -172,10 +188,6 @@ impl Worker {
                 "PostgreSQL lost committed records; reloading those that the source still has"
             );
             let mut report = self.stream.activity.report.lock();
-            report.last_rollback_ms = Some(self.shared.env.now_ms());
-            report.lost_replay_ms = reload.lost_replay_ms;
-            report.lost_redrive_ms =
-                report.lost_redrive_ms.into_iter().chain(reload.lost_redrive_ms).min();
             report.counts.reloaded += reloaded;
             report.counts.unrecoverable += lost;
             report.counts.received += lost;
@@ -190,6 +202,10 @@ impl Worker {
         if stream.destination.kind() != "postgresql" {
             return Ok(SLEEP_MAX);
         }
+        let has_unstored_notes = stream.activity.unstored_notes.lock().is_some();
+        if has_unstored_notes && shared.broker.format().in_use >= FORMAT_6 {
+            self.edit_progress(|_| ()).await?;
+        }
         let wait = self.checks.due.saturating_duration_since(Instant::now());
         if !wait.is_zero() {
             return Ok(wait);
@@ -199,16 +215,18 @@ impl Worker {
         let reading = shared.firehose().sinks.database_state(&destination, &checkpoint);
         let pause = 2 * self.checks.pause;
         // An outage is no failure while there is nothing to deliver, but a failover may follow it.
-        let Ok(Ok(state)) = timeout(CHECK_TIMEOUT, reading).await else {
+        let Ok(Ok(mut state)) = timeout(CHECK_TIMEOUT, reading).await else {
             self.checks = DatabaseChecks::after(pause.min(SLEEP_MAX));
             return Ok(Duration::ZERO);
         };
+        // Otherwise the previous table would look replaced when an unused update is reverted.
+        state.tables.take_if(|_| !self.rewind().is_confirmed_by(&destination.target()));
         self.note_database(&destination.target(), &state).await?;
         let missing_since = self.checks.missing_since.filter(|_| state.is_behind);
         self.checks =
             DatabaseChecks { missing_since, ..DatabaseChecks::after(pause.min(CHECK_PAUSES.1)) };
         if state.is_behind {
-            self.reload(&destination.target(), &state.positions).await?;
+            self.reload(&destination.target(), &state).await?;
         }
         Ok(Duration::ZERO)
     }

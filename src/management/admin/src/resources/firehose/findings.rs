@@ -13,7 +13,7 @@ use crate::api::stats::time_text;
 /// How long error records and lost records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 
-/// How long a database's rollback is reported.
+/// How long a database's rollback is reported if the broker has reloaded everything.
 const ROLLBACK_MEMORY_MS: u64 = 3_600_000;
 
 /// A failure that outlasts this is unlikely to pass by itself.
@@ -45,7 +45,7 @@ impl Checks {
             let [mut errors, mut lost] = before.remove(&one.full_name()).unwrap_or_default();
             let expired = one.counts.lost.saturating_sub(one.counts.unrecoverable);
             found.extend(overtaken(one, lost.observe(expired, MEMORY, now)));
-            found.extend(rollback(one, now_ms).or_else(|| unknown_rows(one, now_ms)));
+            found.extend(rollback(one, now_ms).or_else(|| unknown_rows(one)));
             found.extend(time_zone(one).into_iter().chain(replaced_identity(one)));
             found.extend(backlog(one).into_iter().chain(secret(one)));
             // The pause after a restore has its own finding.
@@ -131,10 +131,11 @@ fn secret(of: &DeliveryReading) -> Option<Finding> {
 
 fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
     let database = of.database.as_ref()?;
-    let unknown_at = database.positions_missing_at.max(database.table_replaced_at);
-    let at_ms = database.last_rollback_at.filter(|at| Some(*at) >= unknown_at)?;
-    (now_ms.saturating_sub(at_ms) < ROLLBACK_MEMORY_MS).then(|| {
-        let (reloaded, lost) = (of.counts.reloaded, of.counts.unrecoverable);
+    let (reloaded, lost) = (database.reloaded_records, database.missing_records);
+    let unknown = unknown_reason(of);
+    let is_recent = now_ms.saturating_sub(database.last_rollback_at?) < ROLLBACK_MEMORY_MS;
+    let lacks_rows = lost > 0 || database.lost_replay_from.is_some();
+    (lacks_rows || is_recent && unknown.is_none()).then(|| {
         let replay = database.lost_replay_from.map(|from| {
             format!(
                 " It also lost a replay, which is not repeated. If its rows are missing or \
@@ -155,45 +156,61 @@ fn rollback(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
         };
         let reason = format!(
             "{} lacked records that it had committed, as after a failover or a restore. Reloading \
-             covers {}{rest}.{}{}",
+             covers {}{rest}.{}{}{}",
             of.target,
             counted(reloaded, "record"),
             redrive.unwrap_or_default(),
             replay.unwrap_or_default(),
+            unknown.map(|reason| format!(" {reason}")).unwrap_or_default(),
         );
-        let advice = match lost {
-            0 => "Other writers may have lost commits too. Synchronous replication prevents this.",
-            _ => {
-                "Check which rows are missing. Restore them from a backup or the source, or put \
-                  their records again."
-            }
+        let advice = if lacks_rows {
+            "Check which rows are missing. Restore them from a backup or the source, or put their \
+             records again. Then run `isthmus delivery-streams acknowledge-losses`."
+        } else {
+            "Other writers may have lost commits too. Synchronous replication prevents this."
         };
         let what = "found that its database lost commits";
         finding(of, Kind::DeliveryRollback, what, reason, advice).graded(Severity::Urgent, lost > 0)
     })
 }
 
-fn unknown_rows(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
+fn unknown_rows(of: &DeliveryReading) -> Option<Finding> {
+    let advice = "Check the table. If no rows are missing, run `isthmus delivery-streams \
+                  acknowledge-losses`. Exclude isthmus_firehose_offsets from schema migrations, and \
+                  include it in backups.";
+    let what = "cannot tell whether its database lost rows";
+    Some(finding(of, Kind::DeliveryRollback, what, unknown_reason(of)?, advice))
+}
+
+fn unknown_reason(of: &DeliveryReading) -> Option<String> {
     let database = of.database.as_ref()?;
-    let at_ms = database.positions_missing_at.max(database.table_replaced_at)?;
-    (now_ms.saturating_sub(at_ms) < ROLLBACK_MEMORY_MS).then(|| {
-        let cause = if database.positions_missing_at == Some(at_ms) {
-            "Its positions in isthmus_firehose_offsets were gone, as after a migration that drops \
-             that table or a restore without it"
-        } else {
-            "Its table was replaced while isthmus_firehose_offsets was not, as after a restore of \
-             that table alone"
-        };
-        let reason = format!(
-            "{cause}. It continues with new records and reloads nothing. If {} lacks rows, run \
+    let causes = [
+        (
+            database.positions_missing_at,
+            "its positions in isthmus_firehose_offsets were gone, as after a migration that drops \
+             that table or a restore without it",
+        ),
+        (
+            database.positions_outdated_at,
+            "its destination had changed to one with older positions, as after reverting a move \
+             to another schema or database",
+        ),
+        (
+            database.table_replaced_at,
+            "its table was replaced while isthmus_firehose_offsets was not, as after a restore of \
+             that table alone",
+        ),
+    ];
+    let causes =
+        causes.iter().filter_map(|(at, cause)| Some(format!("At {}, {cause}.", time_text((*at)?))));
+    let causes = Vec::from_iter(causes).join(" ");
+    (!causes.is_empty()).then(|| {
+        format!(
+            "{causes} It continues with new records and reloads nothing. If {} lacks rows, run \
              this with the time of the first missing one: {}",
             of.target,
             replay_command(of, "TIME"),
-        );
-        let advice = "Check the table for missing rows. Exclude isthmus_firehose_offsets from \
-                      schema migrations, and include it in backups.";
-        let what = "cannot tell whether its database lost rows";
-        finding(of, Kind::DeliveryRollback, what, reason, advice)
+        )
     })
 }
 
@@ -353,6 +370,25 @@ mod tests {
     fn a_secret_that_other_nodes_cannot_read_is_reported() {
         let found = found(|one| one.secret_error = Some("set cluster.token".to_owned()));
         assert_eq!(found, [(Kind::DeliverySecret, Severity::Warning)]);
+    }
+
+    #[test]
+    fn missing_rows_are_reported_without_a_time_limit() {
+        use isthmus_api::firehose::DatabaseStatus;
+        let severities = |missing_records, positions_missing_at| {
+            let database = Some(DatabaseStatus {
+                last_rollback_at: Some(1),
+                missing_records,
+                positions_missing_at,
+                ..DatabaseStatus::default()
+            });
+            let one = DeliveryReading { database, ..DeliveryReading::default() };
+            let now = (Instant::now(), 2 * ROLLBACK_MEMORY_MS);
+            Vec::from_iter(Checks::default().check(&[one], false, now).iter().map(|it| it.severity))
+        };
+        assert_eq!(severities(0, None), []);
+        assert_eq!(severities(0, Some(0)), [Severity::Warning]);
+        assert_eq!(severities(1, Some(2)), [Severity::Urgent]);
     }
 
     #[test]

@@ -31,6 +31,7 @@ use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, request};
 use crate::pace;
+use crate::resources::audit_log::Action;
 use crate::resources::messages::publish;
 use crate::resources::streams::missing;
 
@@ -46,6 +47,7 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/delivery-streams/{vhost}/{name}/tags" management tag "Set or remove tags of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/records" management put "Put a record into a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/replay" management replay::start "Deliver the records since a time again";
+    delete "/api/delivery-streams/{vhost}/{name}/losses" management acknowledge_losses "Acknowledge the rows that PostgreSQL may lack, which ends their finding";
     get    "/api/delivery-streams/{vhost}/{name}/errors" management errors::list "The records in the error queue with their reasons, oldest first; takes offset and limit";
     delete "/api/delivery-streams/{vhost}/{name}/errors" management errors::purge "Purge the error queue of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/errors/redrive" management errors::redrive "Send the records in the error queue to the destination again";
@@ -102,6 +104,20 @@ async fn put(
 async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
     open(&target).await?.delete().await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn acknowledge_losses(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    const KIND: &str = "delivery_stream_losses";
+    let stream = open(&target).await?;
+    let (api, _, _, Path((vhost, name))) = target;
+    api.audit_intent(KIND, &vhost, &name).await?;
+    // In its own task, so that a client that disconnects does not escape the audit log.
+    let acknowledging = request::spawn(async move {
+        stream.acknowledge_losses().await?;
+        api.audit(Action::Deleted, KIND, &vhost, &name);
+        Ok(StatusCode::NO_CONTENT)
+    });
+    acknowledging.await.unwrap_or(Err(ApiError::Unavailable))
 }
 
 /// The delivery streams that are wanted, in the order of lists.

@@ -6,7 +6,7 @@ import { ago, bytes, count, counted, date, duration, rate } from '../../format.j
 import { History } from '../../history.js'
 import { stringifyJson } from '../../json.js'
 import { need } from '../../permissions.js'
-import { button, linkButton } from '../../ui/button.js'
+import { actions, button, linkButton } from '../../ui/button.js'
 import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
@@ -43,6 +43,8 @@ export function deliveryStream({ names: [vhost, name] }) {
 function content(latest) {
   const { vhost, name } = latest()
   const [notices, numbers] = [slot(), stats()]
+  const losses = actions(button('Acknowledge losses', () => acknowledgeLosses(latest()),
+    { needs: [need('configure_queue', { vhost, name }), need('read_queue', { vhost, name })] }))
   const views = tabs([
     { name: 'overview', label: 'Overview', open: () => overviewTab(latest) },
     { name: 'errors', label: 'Error queue', open: () => explained(errorQueueTab(latest)) },
@@ -52,6 +54,7 @@ function content(latest) {
   async function refresh() {
     const now = latest()
     numbers.update(statistics(now))
+    losses.hidden = !mayLackRows(now.database)
     const about = { kind: 'delivery_stream', vhost, name }
     const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])
     const found = findingNotices(findings, about)
@@ -59,7 +62,22 @@ function content(latest) {
     notices.update(...found, found.length === 0 && now.failing_since !== null &&
       notice('warning', el('b', {}, 'Deliveries are failing'), el('p', {}, now.last_error)))
   }
-  return { content: [notices.node, numbers.node, views.node], refresh }
+  return { content: [notices.node, losses, numbers.node, views.node], refresh }
+}
+
+/** @param {Api.DatabaseStatus | null} database */
+function mayLackRows(database) {
+  return database !== null && Boolean(database.missing_records || database.lost_replay_from ||
+    database.positions_missing_at || database.positions_outdated_at || database.table_replaced_at)
+}
+
+/** @param {Api.DeliveryStreamStatus} stream */
+function acknowledgeLosses(stream) {
+  ask({
+    title: `Acknowledge the losses of ${stream.name}?`, action: 'Acknowledge', done: 'Losses acknowledged.',
+    content: [el('p', {}, `This ends the finding about rows that ${stream.target} may lack. It does not restore them.`)],
+    requests: () => [{ method: 'DELETE', path: `${deliveryPath(stream)}/losses` }],
+  })
 }
 
 /** @param {Api.DeliveryStreamStatus} stream @returns {(import('../../ui/card.js').Stat | false)[]} */

@@ -21,9 +21,11 @@ const IS_RESTORING: &str = "SELECT 1 WHERE to_regclass($1) IS NOT NULL \
     OR EXISTS (SELECT FROM pg_stat_activity \
     WHERE datname = current_database() AND application_name = 'pg_restore')";
 
-/// The object ids of the destination table and of this one. A view has no rows to lose.
-const TABLE_IDS: &str = "SELECT d.oid, o.oid FROM pg_class d, pg_class o \
-    WHERE d.oid = to_regclass($1) AND d.relkind IN ('r', 'p') AND o.oid = to_regclass($2)";
+/// The schema and object id of this table, and the id of the destination table unless it is a view,
+/// which has no rows to lose.
+const TABLES: &str = "SELECT o.relnamespace::regnamespace::text, o.oid, d.oid FROM pg_class o \
+    LEFT JOIN pg_class d ON d.oid = to_regclass($1) AND d.relkind IN ('r', 'p') \
+    WHERE o.oid = to_regclass($2)";
 
 /// Keeps Pgpool-II from sending a query to a standby, whose lag would look like lost commits.
 const ON_PRIMARY: &str = "/*NO LOAD BALANCE*/";
@@ -119,19 +121,22 @@ impl<'o> Offsets<'o> {
             return Ok(Err(Problem::new("PostgreSQL.CopyFailed", why)));
         }
         let is_behind = differs && !(positions.is_empty() && self.checkpoint.lacks_positions);
-        let tables = self.table_ids().await?;
-        Ok(Ok(DatabaseState { positions, is_behind, tables, time_zone, replaced_identity: None }))
+        let (schema, tables) = self.tables().await?;
+        let replaced_identity = None;
+        Ok(Ok(DatabaseState { positions, is_behind, tables, schema, time_zone, replaced_identity }))
     }
 
-    async fn table_ids(&self) -> Result<Option<TableIds>, Error> {
-        let query = format!("{ON_PRIMARY} {TABLE_IDS}");
+    async fn tables(&self) -> Result<(Option<String>, Option<TableIds>), Error> {
+        let query = format!("{ON_PRIMARY} {TABLES}");
         let destination = identifiers(&self.database.command.table, ".");
         let rows = self
             .client
             .query_typed(&query, &[(&destination, Type::TEXT), (&self.table, Type::TEXT)])
             .await?;
-        let Some(row) = rows.first() else { return Ok(None) };
-        Ok(Some(TableIds { destination: row.try_get(0)?, offsets: row.try_get(1)? }))
+        let Some(row) = rows.first() else { return Ok((None, None)) };
+        let (offsets, destination): (u32, Option<u32>) = (row.try_get(1)?, row.try_get(2)?);
+        let ids = destination.map(|destination| TableIds { destination, offsets });
+        Ok((Some(row.try_get(0)?), ids))
     }
 
     async fn is_restoring(&self) -> Result<bool, Error> {
