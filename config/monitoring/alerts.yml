@@ -498,7 +498,7 @@ groups:
           summary: "Clients keep failing to log in"
           description: *details
       - alert: IsthmusClientLimited
-        expr: isthmus_findings{kind=~"slow_subscriber|retained_store|session_limit|missing_ack|publishes_dropped|subscription_suspended|shared_stranded", severity!="note"} > 0
+        expr: isthmus_findings{kind=~"slow_subscriber|retained_store|session_limit|session_conflict|missing_ack|publishes_dropped|subscription_suspended|shared_stranded", severity!="note"} > 0
         for: 2m
         labels: *by_severity
         annotations:

@@ -9,6 +9,8 @@ pub enum ClientProblem {
     RetainedLimit,
     /// Its user has too many persistent sessions for another one.
     SessionLimit,
+    /// Its client ID belongs to a session of another user.
+    SessionConflict,
     /// It has too many subscriptions for another one.
     SubscriptionLimit,
     /// It has skipped an acknowledgement.

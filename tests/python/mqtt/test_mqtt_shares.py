@@ -300,3 +300,15 @@ def test_qos_0_subscriptions_follow_the_setting_for_offline_clients(tmp_path: Pa
                 for payload in [b"0", b"1"] * is_queued:
                     assert camera.receive()[1:3] == (payload, 0)
                 assert camera.receives_nothing()
+
+
+def test_a_finding_names_a_client_that_a_deleted_users_session_locks_out(tmp_path: Path) -> None:
+    with fleet(tmp_path, {}) as broker:
+        connect(broker, "camera", "device", lasts_s=600).disconnect()
+        api(broker, "DELETE", "users/camera")
+        assert connect(broker, "pump", "device").reason == 0x87
+        eventually(lambda: "Client device (user pump)" in findings(broker, "session_conflict"))
+        assert "belongs to user camera" in findings(broker, "session_conflict")
+        assert "transfer-session" in broker.log()
+        assert api(broker, "PUT", "sessions/%2F/device/owner", {"user": "pump"})[0] == 204
+        assert connect(broker, "pump", "device").reason == 0

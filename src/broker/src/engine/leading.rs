@@ -487,6 +487,10 @@ fn log_culprit(culprit: &isthmus_core::Culprit) {
             "persistent session refused: the user's sessions have used their share of the memory; \
              use stable client IDs, or set mqtt.session_expiry_max"
         }
+        Problem::SessionConflict => {
+            "connection refused: the client ID belongs to another user's session; run `isthmus \
+             devices transfer-session`, or delete the session"
+        }
         Problem::SubscriptionLimit => {
             "subscription refused: the client has too many; see mqtt.subscriptions_max"
         }

@@ -57,22 +57,6 @@ impl ClientSessions {
         )))
     }
 
-    /// Refuses the session of another user.
-    pub(crate) fn check_owner(
-        &self,
-        sessions: &Sessions,
-        key: &ClientKey,
-        user: &Arc<str>,
-    ) -> Result<(), CommandError> {
-        if self.owner(sessions, key).is_none_or(|owner| owner == user) {
-            return Ok(());
-        }
-        let ClientKey { vhost, client } = key;
-        Err(CommandError::Refused(format!(
-            "client identifier '{client}' in vhost '{vhost}' is in use by another user"
-        )))
-    }
-
     pub(crate) fn check_expiry(
         &self,
         sessions: &Sessions,

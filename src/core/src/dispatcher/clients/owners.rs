@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{CommandError, Reply, device};
+use isthmus_model::{ClientProblem, CommandError, Reply, SessionId, device};
 
 use super::{ClientManager, ClientSessions};
 use crate::clients::{ClientChange, ClientKey, Presence};
+use crate::dispatcher::ClientName;
 use crate::dispatcher::sessions::Sessions;
 
 impl ClientSessions {
@@ -22,6 +23,30 @@ impl ClientSessions {
 }
 
 impl ClientManager<'_> {
+    /// Refuses the session of another user. Operators are told of MQTT clients, which would retry
+    /// for ever without showing the cause.
+    pub(crate) fn check_owner(
+        &mut self,
+        id: SessionId,
+        key: &ClientKey,
+        user: &Arc<str>,
+    ) -> Result<(), CommandError> {
+        let Some(owner) = self.clients.owner(self.sessions, key).filter(|owner| *owner != user)
+        else {
+            return Ok(());
+        };
+        let ClientKey { vhost, client } = key;
+        let text =
+            format!("client identifier '{client}' in vhost '{vhost}' is in use by another user");
+        let protocol = self.sessions.get(id).map_or(0, |session| session.protocol);
+        if self.stats.traffic.protocol(protocol).protocol.starts_with("MQTT") {
+            let (vhost, client) = (Arc::clone(vhost), Arc::clone(client));
+            let name = ClientName { vhost, user: Arc::clone(user), client };
+            self.stats.blame(self.turn, ClientProblem::SessionConflict, name, owner, 1);
+        }
+        Err(CommandError::Refused(text))
+    }
+
     /// The session that a device opens with the client ID in `key`. It is scoped only on a
     /// conflict, so existing sessions and their queues keep their names.
     pub(crate) fn session_of_device(

@@ -65,7 +65,7 @@ impl Dispatcher {
             _ => key,
         };
         let was_leaving = self.finish_departure_of(ledger, &key);
-        self.clients.check_owner(&self.sessions, &key, &user)?;
+        self.client_manager().check_owner(id, &key, &user)?;
         if open.expiry_ms > 0 {
             self.client_manager().check_new_session(&key, &user)?;
         }

@@ -124,6 +124,7 @@ kinds! {
     SlowSubscriber "slow_subscriber" Warning,
     RetainedStore "retained_store" Warning,
     SessionLimit "session_limit" Warning,
+    SessionConflict "session_conflict" Warning,
     MissingAck "missing_ack" Warning,
     PublishesDropped "publishes_dropped" Warning,
     SubscriptionSuspended "subscription_suspended" Warning,

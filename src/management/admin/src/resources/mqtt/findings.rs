@@ -146,6 +146,18 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
             "Give its clients stable IDs, and set mqtt.session_expiry_max to remove abandoned \
              sessions. If the fleet needs them all, raise the memory limit.",
         ),
+        ClientProblem::SessionConflict => (
+            Kind::SessionConflict,
+            "cannot connect, because another user's session has its client ID",
+            format!(
+                "{} refused. A session remains even if its user is deleted. This one belongs to \
+                 user {latest}",
+                counted(*count, "connection")
+            ),
+            "If it is the same device, give it the session and its queued messages with `isthmus \
+             devices transfer-session CLIENT --to USER --vhost VHOST`, or discard them with DELETE \
+             /api/sessions/VHOST/CLIENT. Otherwise, change the client's ID.",
+        ),
         ClientProblem::SubscriptionLimit => (
             Kind::SessionLimit,
             "has too many subscriptions",
