@@ -444,6 +444,25 @@ pub enum Fact {
         /// The routing key.
         key: Arc<str>,
     },
+    /// A retained message was enqueued for a new subscriber. Its body is not written again.
+    Recall(Box<Recalled>),
+}
+
+/// A queue's reference to a retained message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recalled {
+    /// The exchange's virtual host.
+    pub vhost: Arc<str>,
+    /// Its name.
+    pub exchange: Arc<str>,
+    /// The routing key.
+    pub key: Arc<str>,
+    /// When the message was retained, so that a salvage does not take an older one for it.
+    pub since: Time,
+    /// The queue.
+    pub queue: QueueId,
+    /// The message's sequence there.
+    pub sequence: Sequence,
 }
 
 /// Consecutive records of a batch that were enqueued in one queue.

@@ -413,6 +413,7 @@ impl Ledger {
             Fact::Setting { key, value } => self.settings.set(key, value.as_ref()),
             Fact::Client { key, change } => self.clients.apply(key, change),
             Fact::Retain { .. } | Fact::RemoveRetained { .. } => self.apply_retained(fact),
+            Fact::Recall(recalled) => self.apply_recall(recalled),
         }
     }
 
@@ -509,7 +510,9 @@ impl Ledger {
                 let of = DedupScope::Exchange { vhost: host, name: exchange };
                 self.windows.remove(&of);
                 self.answers.remove(&of);
-                self.retained.forget_exchange(vhost, name);
+                // Queues may still share these bodies.
+                let released = self.retained.forget_exchange(vhost, name);
+                self.unpaged.add_shared(released.bytes);
                 self.settings.forget_super_stream(vhost, name);
                 self.deleting.remove(&(Arc::clone(vhost), Some(Arc::clone(name))));
                 let end = Destination::Exchange(Arc::clone(name));

@@ -51,7 +51,7 @@ pub use dispatcher::{
     SilentSubscription, Stop, StreamStatus, TopicCounters, TrashItem, Warning, Watch, Whereabouts,
     YIELDING_CONSUMER,
 };
-pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
+pub use fact::{Fact, LogEntry, LogPosition, Members, Placement, Recalled};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};
 pub use ledger::{
     FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard,

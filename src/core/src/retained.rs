@@ -12,7 +12,7 @@ mod tests;
 use std::sync::Arc;
 
 use isthmus_model::publisher::PublishedBy;
-use isthmus_model::{Annotations, Batch, NO_TTL, Record, Time};
+use isthmus_model::{Annotations, Batch, NO_TTL, Record, Sequence, Time};
 use rpds::RedBlackTreeMapSync;
 
 pub(crate) use self::pattern::Pattern;
@@ -21,6 +21,9 @@ use crate::MessageRun;
 
 /// About how many bytes a retained message takes in memory beside its key and its own bytes.
 const OVERHEAD_BYTES: u64 = 256;
+
+/// From this size on, subscribers share a retained message. Smaller ones are cheaper in batches.
+const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// A retained message.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,6 +63,25 @@ impl RetainedMessage {
             return Time::NEVER;
         }
         self.run().expires_at(0, None)
+    }
+
+    /// Whether the queues that recall it refer to its body instead of copying it.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.batch.chunk.len() >= SHARED_BYTES_MIN
+    }
+
+    /// Its annotations in a queue that has recalled it.
+    pub(crate) fn recalled_annotations(&self) -> Arc<Annotations> {
+        let old = self.annotations.as_deref().cloned().unwrap_or_default();
+        Arc::new(Annotations { recalled: true, ..old })
+    }
+
+    /// As message `first` of a queue that recalls it `now`. One that expires keeps its original
+    /// arrival time: with a shortened TTL, it could not share its batch.
+    pub(crate) fn recalled(&self, first: Sequence, now: Time) -> MessageRun {
+        let enqueued_at = if self.expires_at() == Time::NEVER { now } else { self.since };
+        let annotations = Some(self.recalled_annotations());
+        MessageRun { first, enqueued_at, annotations, ..self.run() }
     }
 
     /// About what a record would take in memory under `key`, in bytes.

@@ -334,6 +334,7 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             clients::put_client(out, key, change);
         }
         Fact::Retain { .. } => retained::put_retain(out, fact, None),
+        Fact::Recall(recalled) => retained::put_recall(out, recalled),
         Fact::RemoveRetained { vhost, exchange, key } => {
             out.push(retained::REMOVE_RETAINED);
             for text in [vhost, exchange, key] {
@@ -489,6 +490,7 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
         stream::STREAM => stream::read(r)?,
         branches::BRANCH => branches::read(r)?,
         tag @ (retained::RETAIN | retained::RETAIN_BY) => retained::read_retain(tag, r, enqueued)?,
+        retained::RECALL => retained::read_recall(r)?,
         retained::REMOVE_RETAINED => {
             Fact::RemoveRetained { vhost: r.arc_str()?, exchange: r.arc_str()?, key: r.arc_str()? }
         }

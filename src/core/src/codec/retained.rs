@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Time};
+use isthmus_model::{Batch, QueueId, Time};
 
 use super::message;
 use super::wire::{DecodeError, Reader, put_bytes, put_uint};
-use crate::{Fact, Placement};
+use crate::{Fact, Placement, Recalled};
 
 /// The tag of [`Fact::Retain`].
 pub(super) const RETAIN: u8 = 40;
@@ -16,6 +16,9 @@ pub(super) const REMOVE_RETAINED: u8 = 41;
 
 /// The tag of a [`Fact::Retain`] that ends with its publisher.
 pub(super) const RETAIN_BY: u8 = 42;
+
+/// The tag of [`Fact::Recall`].
+pub(super) const RECALL: u8 = 43;
 
 /// Messages that are written already, for what comes later in the same entry.
 pub(super) struct Enqueued<'e> {
@@ -99,4 +102,22 @@ pub(super) fn read_retain(
     let annotations = message::opt_annotations(r)?;
     let publisher = if tag == RETAIN_BY { Some(r.arc_str()?) } else { None };
     Ok(Fact::Retain { vhost, exchange, key, batch, record, since, annotations, publisher })
+}
+
+pub(super) fn put_recall(out: &mut Vec<u8>, recalled: &Recalled) {
+    let Recalled { vhost, exchange, key, since, queue, sequence } = recalled;
+    out.push(RECALL);
+    for text in [vhost, exchange, key] {
+        put_bytes(out, text.as_bytes());
+    }
+    for number in [since.0, queue.0, *sequence] {
+        put_uint(out, number);
+    }
+}
+
+/// Reads what [`put_recall`] wrote behind the tag.
+pub(super) fn read_recall(r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
+    let (vhost, exchange, key) = (r.arc_str()?, r.arc_str()?, r.arc_str()?);
+    let (since, queue, sequence) = (Time(r.uint()?), QueueId(r.uint()?), r.uint()?);
+    Ok(Fact::Recall(Box::new(Recalled { vhost, exchange, key, since, queue, sequence })))
 }

@@ -54,6 +54,7 @@ impl Fact {
             Fact::Promote { .. }
             | Fact::Watermark { .. }
             | Fact::Retain { .. }
+            | Fact::Recall(_)
             | Fact::Trash { .. } => FORMAT_6,
             Fact::DeclareExchange { def, .. } if !def.durable => FORMAT_5,
             Fact::DeclareExchange { def, .. } => exchange_format(def.kind),

@@ -210,6 +210,12 @@ impl Salvage {
             Fact::Place { placements, .. } | Fact::Promote { placements, .. } => {
                 placements.iter().for_each(|p| self.prepare_append(p.queue, p.first, p.len.into()));
             }
+            Fact::Recall(recalled) => {
+                self.prepare_append(recalled.queue, recalled.sequence, 1);
+                if self.ledger.find_recalled(recalled).is_none() {
+                    return self.add_missing(recalled.queue, recalled.sequence, 1, 0, None);
+                }
+            }
             Fact::Move { queue, sequence, to, .. } | Fact::MoveOn { queue, sequence, to, .. } => {
                 let moved = self.ledger.queue(*queue).and_then(|from| from.runs.find(*sequence, 1));
                 for (id, first) in to {

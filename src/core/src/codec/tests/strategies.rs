@@ -469,7 +469,11 @@ fn keeping() -> impl Strategy<Value = Fact> {
         });
     let unkept =
         address().prop_map(|(vhost, exchange, key)| Fact::RemoveRetained { vhost, exchange, key });
-    prop_oneof![kept, unkept]
+    let recalled = (address(), number().prop_map(Time), number().prop_map(QueueId), number())
+        .prop_map(|((vhost, exchange, key), since, queue, sequence)| {
+            Fact::Recall(Box::new(crate::Recalled { vhost, exchange, key, since, queue, sequence }))
+        });
+    prop_oneof![kept, unkept, recalled]
 }
 
 fn scope() -> impl Strategy<Value = DedupScope> {

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, CommandError, ExchangeKind, QueueId, Recall, RecordFlags, Reply, SessionId,
-    Time, Token, TtlMs,
+    Batch, CommandError, ExchangeKind, QueueId, Recall, RecordFlags, Reply, SessionId, Time, Token,
+    TtlMs,
 };
 
 use super::Ingress;
 use super::publish::RoutedBatch;
-use crate::Ledger;
 use crate::dispatcher::routing::RecallTicket;
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::retained::{Cursor, Pattern, RetainedMessage};
 use crate::topology::{TopologyError, WORDS_MAX};
+use crate::{Fact, Ledger, Recalled};
 
 /// Messages recalled in one step, to bound a turn.
 const RECALLED_MAX: usize = 2_000;
@@ -151,47 +151,90 @@ impl Ingress<'_> {
             self.sessions.follow_newest_entry(self.turn, session);
         }
         for alike in found.chunk_by(is_alike) {
-            recall.count += self.put_recalled(ledger, session, queue, alike);
+            recall.count += self.put_recalled(ledger, session, (&vhost, &def.name), queue, alike);
             self.routing.recalls.note_copies(self.turn, queue);
         }
         Ok(queue)
     }
 
-    /// Enqueues copies of similar messages within the queue's limits; returns how many.
+    /// Enqueues similar messages within the queue's limits; returns how many.
     fn put_recalled(
         &mut self,
         ledger: &Ledger,
         session: SessionId,
+        (vhost, exchange): (&Arc<str>, &Arc<str>),
         queue: QueueId,
         messages: &[RetainedMessage],
     ) -> u64 {
         let Some(first) = messages.first() else { return 0 };
-        let parts = messages.iter().map(|message| (&*message.batch, 0, 1));
-        let mut batch = Batch::joined(first.batch.encoding, parts);
-        for (record, message) in batch.records.iter_mut().zip(messages) {
-            let expires_at = message.expires_at();
-            if expires_at != Time::NEVER {
-                // It fits: it is less than the original time to live.
-                record.ttl_ms =
-                    TtlMs::new(expires_at.since(self.turn.clock.log).as_millis() as u64);
-            }
-        }
-        let old = first.annotations.as_deref().cloned().unwrap_or_default();
-        let annotations = Arc::new(Annotations { recalled: true, ..old });
-        let (batch, len) = (Arc::new(batch), messages.len() as u32);
+        let (batch, len) = (batch_of(messages, self.turn.clock.log), messages.len() as u32);
         let mark = self.turn.proposals.mark();
-        let mut routed = RoutedBatch::repeated(Some(annotations));
+        let mut routed = RoutedBatch::repeated(Some(first.recalled_annotations()));
         self.enqueue(queue, &batch, 0, len, &mut routed);
+        let key = first.batch.routing_key(&first.batch.records[0]);
+        // A committed message that is still the latest is in every node's ledger at this point.
+        let is_committed = || {
+            let committed = ledger.retained().get(vhost, exchange, key);
+            committed.is_some_and(|it| {
+                Arc::ptr_eq(&it.batch, &first.batch)
+                    && (it.since, &it.annotations) == (first.since, &first.annotations)
+            })
+        };
+        if self.may_log_reference(queue, first)
+            && is_committed()
+            && let Some(placement) = routed.placements.pop()
+        {
+            let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(exchange));
+            let (since, sequence) = (first.since, placement.first);
+            let recalled = Recalled { vhost, exchange, key: key.into(), since, queue, sequence };
+            self.turn.log_retained(Fact::Recall(Box::new(recalled)));
+        }
         let refused = self.apply_routed(ledger, session, mark, &batch, routed);
         u64::from(len) - refused.len() as u64
     }
+
+    /// Whether a [`Fact::Recall`] can replace the copy of a message in the log.
+    fn may_log_reference(&self, queue: QueueId, message: &RetainedMessage) -> bool {
+        let Some(queue) = self.queues.get(queue) else { return false };
+        // A message that expires keeps its arrival time, from which the queue's TTL would count too.
+        let expires_early =
+            message.expires_at() != Time::NEVER && queue.ttl_ms_at(message.since).is_some();
+        message.is_shared()
+            && self.turn.logs_recalls()
+            && queue.stream().is_none()
+            && !expires_early
+    }
+}
+
+/// Similar messages, each with what is left of its TTL. A large one keeps its body.
+fn batch_of(messages: &[RetainedMessage], now: Time) -> Arc<Batch> {
+    let first = &messages[0];
+    let Batch { encoding, chunk, records, .. } = &*first.batch;
+    let mut batch = if !first.is_shared() {
+        Batch::joined(*encoding, messages.iter().map(|message| (&*message.batch, 0, 1)))
+    } else if first.expires_at() == Time::NEVER {
+        // Pages and checkpoints recognize a shared body by its batch.
+        return Arc::clone(&first.batch);
+    } else {
+        Batch::new(*encoding, chunk.clone(), records.clone())
+    };
+    for (record, message) in batch.records.iter_mut().zip(messages) {
+        let expires_at = message.expires_at();
+        if expires_at != Time::NEVER {
+            // It fits: it is less than the original time to live.
+            record.ttl_ms = TtlMs::new(expires_at.since(now).as_millis() as u64);
+        }
+    }
+    Arc::new(batch)
 }
 
 /// Whether two messages can be enqueued in one batch.
 fn is_alike(a: &RetainedMessage, b: &RetainedMessage) -> bool {
     let is_durable =
         |message: &RetainedMessage| message.batch.records[0].flags.has(RecordFlags::DURABLE);
-    a.batch.encoding == b.batch.encoding
+    !a.is_shared()
+        && !b.is_shared()
+        && a.batch.encoding == b.batch.encoding
         && is_durable(a) == is_durable(b)
         && a.annotations == b.annotations
 }

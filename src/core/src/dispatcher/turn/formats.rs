@@ -174,6 +174,11 @@ impl Turn {
         self.format >= FORMAT_6
     }
 
+    /// Whether the log can refer to a retained message ([`Fact::Recall`](crate::Fact::Recall)).
+    pub(crate) fn logs_recalls(&self) -> bool {
+        self.format >= FORMAT_6
+    }
+
     pub(crate) fn logs_fan_outs(&self) -> bool {
         self.format >= FORMAT_5
     }
