@@ -27,7 +27,9 @@ use isthmus_contract::{
 use isthmus_core::Settings;
 use isthmus_model::advisory::REPORTS;
 use isthmus_model::presence::Disconnect;
-use isthmus_model::{Behaviour, CommandError, Encodings, SessionId, Time, Token};
+use isthmus_model::{
+    Behaviour, CommandError, Encodings, SHARED_BODY_DIVISOR, SessionId, Time, Token,
+};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
 use tokio::sync::watch;
@@ -414,7 +416,8 @@ impl Connection {
 
     /// Whether more may be taken from the client now.
     fn is_taking(&mut self) -> bool {
-        !self.waits_for_the_broker() && self.session.outbox().len() < OUTBOX_BYTES_MAX
+        self.session.outbox().exempt((self.unreported * SHARED_BODY_DIVISOR) as usize);
+        !self.waits_for_the_broker() && !self.session.outbox().is_full()
     }
 
     /// Tells the session how many messages it may publish, and sets a timer to tell it again if that
@@ -658,7 +661,7 @@ impl Connection {
             self.common.driver.submit(Input::Written { session: self.id(), bytes });
         }
         if was_full {
-            // The client accepts data, so it is alive, though nothing was read from it meanwhile.
+            // The client accepts data, so it is alive, even if it sends nothing during a download.
             let now = self.now();
             self.session.reset_idle_timer(now);
         }

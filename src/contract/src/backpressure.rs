@@ -3,8 +3,7 @@
 use crate::{Outbox, Shortage};
 
 /// Bytes that may wait to be written before a session stops taking input: a client that does not
-/// read its replies must not ask for more of them. Deliveries alone must stay below this, or a
-/// client that writes before it reads would wait for ever. By default they take up to 2 MiB.
+/// read its replies must not ask for more of them. Deliveries are [exempt](Outbox::exempt).
 pub const OUTBOX_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// Requests that may wait for the broker before a session stops taking input.
@@ -14,7 +13,7 @@ pub const REQUESTS_MAX: usize = 1024;
 /// takes no input.
 #[inline]
 pub fn is_congested(outbox: &Outbox, requests: usize) -> bool {
-    outbox.len() > OUTBOX_BYTES_MAX || requests >= REQUESTS_MAX
+    outbox.is_full() || requests >= REQUESTS_MAX
 }
 
 /// Lets publishes in, or holds them back while the node is short of something or the client has
@@ -168,6 +167,10 @@ mod tests {
         assert!(!is_congested(&outbox, REQUESTS_MAX - 1));
         assert!(is_congested(&outbox, REQUESTS_MAX));
         outbox.push_shared(vec![0; OUTBOX_BYTES_MAX].into());
+        assert!(!is_congested(&outbox, 0));
+        outbox.buf().push(0);
+        assert!(is_congested(&outbox, 0));
+        outbox.exempt(1);
         assert!(!is_congested(&outbox, 0));
         outbox.buf().push(0);
         assert!(is_congested(&outbox, 0));

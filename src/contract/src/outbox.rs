@@ -5,6 +5,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
+use crate::OUTBOX_BYTES_MAX;
+
 /// The size of one buffer.
 const BUFFER_BYTES: usize = 32 * 1024;
 
@@ -29,6 +31,8 @@ struct Before {
     full: VecDeque<Part>,
     /// Bytes that wait in the full ones.
     bytes: usize,
+    /// See [`Outbox::exempt`]. It is here to keep idle sessions small.
+    exempt: usize,
 }
 
 impl Outbox {
@@ -94,6 +98,22 @@ impl Outbox {
     #[inline]
     pub fn len(&self) -> usize {
         self.before.as_ref().map_or(0, |before| before.bytes) + self.last.len()
+    }
+
+    /// Up to `bytes` of what waits are deliveries, which the broker limits by itself. They do not
+    /// count towards [`OUTBOX_BYTES_MAX`], so a client can publish while it downloads.
+    #[inline]
+    pub fn exempt(&mut self, bytes: usize) {
+        if self.len() > OUTBOX_BYTES_MAX {
+            self.before.get_or_insert_default().exempt = bytes;
+        }
+    }
+
+    /// Whether so many replies wait that no more requests may be taken.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        let exempt = self.before.as_ref().map_or(0, |before| before.exempt);
+        self.len().saturating_sub(exempt) > OUTBOX_BYTES_MAX
     }
 
     /// All buffers, from the front.

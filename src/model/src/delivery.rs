@@ -5,6 +5,10 @@ use std::sync::Arc;
 use crate::stream::{Offset, offset_of};
 use crate::{Annotations, Batch, ConsumerId, IdSalt, LeaseEpoch, QueueId, Sequence, Time};
 
+/// Large bodies are not copied, so only one in this many of their bytes counts towards a session's
+/// limit of unwritten deliveries.
+pub const SHARED_BODY_DIVISOR: u64 = 4;
+
 /// A run of messages for one consumer: consecutive sequences of one queue, consecutive records of
 /// one batch, one epoch. At speed a run is hundreds of messages long, and the broker's work is
 /// counted in runs.

@@ -41,7 +41,7 @@ def properties(values):
 
 
 def connect_packet(version=5, client_id="", user="guest", password="guest", lasts_s=0,
-                   receive_maximum=None, will=None):
+                   receive_maximum=None, will=None, keep_alive_s=60):
     """A CONNECT; `will` is a topic, a payload and whether it is retained."""
     def told(values):
         return properties(values) if version == 5 else b""
@@ -52,7 +52,8 @@ def connect_packet(version=5, client_id="", user="guest", password="guest", last
     values = {SESSION_EXPIRY: lasts_s}
     if receive_maximum is not None:
         values[RECEIVE_MAXIMUM] = receive_maximum
-    body = text("MQTT") + bytes([version, flags, 0, 60]) + told(values) + text(client_id)
+    body = text("MQTT") + struct.pack(">BBH", version, flags, keep_alive_s)
+    body += told(values) + text(client_id)
     body += told({}) + text(will[0]) + text(will[1]) if will else b""
     body += b"".join(text(each) for each in (user, password) if each is not None)
     return packet(CONNECT, 0, body)

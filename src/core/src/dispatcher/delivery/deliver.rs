@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isthmus_model::{AttachMode, Delivery, QueueId, Record, Time};
+use isthmus_model::{AttachMode, Delivery, QueueId, Record, SHARED_BODY_DIVISOR, Time};
 
 use super::Deliverer;
 use super::choose::Served;
@@ -38,7 +38,8 @@ pub(super) fn fair_turn(ready: u64, consumers: usize) -> u64 {
 pub(super) fn outbox_cost(record: &Record) -> u64 {
     let body = u64::from(record.body.len);
     let copied = body.min(COPIED_BODY_BYTES);
-    u64::from(record.head.len) + copied + (body - copied) / 4 + DELIVERY_OVERHEAD_BYTES
+    let shared = (body - copied) / SHARED_BODY_DIVISOR;
+    u64::from(record.head.len) + copied + shared + DELIVERY_OVERHEAD_BYTES
 }
 
 /// How many of the first `len` messages of `run` fit into `room` bytes of an outbox (at least one),
