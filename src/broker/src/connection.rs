@@ -82,6 +82,10 @@ const INPUT_BYTES_MAX: usize = 17 * 1024 * 1024;
 /// Rounds of reading and writing before other tasks get their turn.
 const ROUNDS_MAX: usize = 4;
 
+/// A timer that fires this late shows that the node was overloaded or paused. Clients' heartbeats
+/// may then still be on their way through it, in a tunnel for example.
+const STALL: Duration = Duration::from_millis(250);
+
 /// Parts of one vectored write.
 const SLICES_MAX: usize = 64;
 
@@ -184,8 +188,8 @@ pub(crate) struct Connection {
     timer_at: Time,
     /// When it completes, the session is told that the broker goes down.
     closing: Requested,
-    /// Something was written since the session last decoded.
-    wrote: bool,
+    /// Something was written, or the timer fired, since the session last decoded.
+    may_decode: bool,
     /// The stream may hold bytes that it has accepted: TLS keeps records for which its socket has no
     /// room, and only a flush writes them once there is nothing more to write.
     unflushed: bool,
@@ -237,7 +241,7 @@ impl Connection {
             timer: None,
             timer_at: Time::NEVER,
             closing,
-            wrote: false,
+            may_decode: false,
             unflushed: false,
             goodbye: Goodbye::NotYet,
             shortage: Shortage::NONE,
@@ -389,9 +393,10 @@ impl Connection {
             return false;
         }
         // The sleep has ended and must not be polled again before it is reset.
-        self.timer_at = Time::NEVER;
+        let due = std::mem::replace(&mut self.timer_at, Time::NEVER);
         let now = self.now();
-        if self.waits_for_the_broker() || self.demand == Demand::Waiting {
+        self.may_decode = true;
+        if self.waits_for_the_broker() || self.demand == Demand::Waiting || now.since(due) > STALL {
             self.session.reset_idle_timer(now);
         }
         let was_open = !self.session.is_closed() && self.session.close_reason().is_none();
@@ -475,7 +480,7 @@ impl Connection {
         let limit = if self.entered { INPUT_BYTES_MAX } else { self.session.greeting_bytes_max() };
         // After an event, or with room in its outbox again, the session may decode bytes that it
         // had left in the input. They come before what is read now, even if that is the end.
-        let news = std::mem::take(&mut self.wrote) || news || resumed;
+        let news = std::mem::take(&mut self.may_decode) || news || resumed;
         if news && !self.input.is_empty() {
             let now = self.now();
             self.session.handle_bytes(now, &mut self.input);
@@ -641,7 +646,7 @@ impl Connection {
                     .sent
                     .fetch_add(written as u64, Ordering::Relaxed);
                 moved = true;
-                self.wrote = true;
+                self.may_decode = true;
                 self.unflushed = true;
             }
         }
@@ -677,8 +682,9 @@ impl Connection {
                 return self.finish(cx);
             }
             let mut moved = self.take_events(cx);
-            moved |= self.check_timer(cx);
+            // Reading comes first, so that a client whose heartbeat has arrived does not time out.
             moved |= self.read(cx, moved)?;
+            moved |= self.check_timer(cx);
             moved |= self.submit(cx);
             if self.session.is_closed() {
                 // What it held goes back before the client reads that it is over.

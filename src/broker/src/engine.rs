@@ -275,6 +275,7 @@ impl Engine {
             }
             _ => (Vec::new(), monotonic(self.start)),
         };
+        self.postpone_wills(is_frozen);
         if !is_frozen {
             self.clean_up_outage();
         }

@@ -29,13 +29,13 @@ pub const HANDSHAKE_GRACE: Duration = Duration::from_secs(5);
 /// broker or the timer. In each round it calls
 ///
 /// 1. [`handle_event`] for every event that the broker has sent, in order;
-/// 2. [`handle_timeout`], if the time of [`poll_timeout`] has come;
-/// 3. [`limit_publishes`], if its user has a limit;
-/// 4. [`handle_bytes`], if it has read any; and if the input has bytes that the session left there
-///    and one of the calls above, or room in the outbox, may let it go on with them. Nothing is
+/// 2. [`limit_publishes`], if its user has a limit;
+/// 3. [`handle_bytes`], if it has read any; and if the input has bytes that the session left there
+///    and another call, or room in the outbox, may let it go on with them. Nothing is
 ///    read while the session [holds back a publish](Session::is_holding);
-/// 5. [`handle_eof`], once, when the stream has ended or is broken. Input that the session has left
+/// 4. [`handle_eof`], once, when the stream has ended or is broken. Input that the session has left
 ///    is still handed to it as before;
+/// 5. [`handle_timeout`], if the time of [`poll_timeout`] has come;
 /// 6. [`poll_command`], until there is none: each command goes to the broker;
 /// 7. [`outbox`], of which it writes as much as the socket takes.
 ///

@@ -19,8 +19,8 @@ pub use self::notes::{NOTES_BYTES_MAX, NOTES_MAX, Notes};
 /// The least time that a client has to return after the broker has lost its connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Grace {
-    /// It starts again with each term, because nobody could connect in between.
-    pub(crate) term_began: Time,
+    /// It starts again with each term and after each outage, because nobody could connect before.
+    pub(crate) began: Time,
     pub(crate) length: Duration,
 }
 
@@ -148,7 +148,7 @@ impl Clients {
         match client.presence {
             Presence::Connected => Time::NEVER,
             Presence::Closed(at) => at + after,
-            Presence::Lost(at) => (at + after).max(at.max(grace.term_began) + grace.length),
+            Presence::Lost(at) => (at + after).max(at.max(grace.began) + grace.length),
         }
     }
 

@@ -132,6 +132,8 @@ pub(crate) struct Leading {
     pub(super) is_flushing: bool,
     /// Set while it refuses sessions for lack of a majority.
     pub(super) outage: Option<Outage>,
+    /// Whether the lease did not hold in the previous turn.
+    pub(super) was_frozen: bool,
     /// This turn's trace records, while a trace is active.
     pub(super) notes: Option<Box<Notes>>,
 }
@@ -164,6 +166,7 @@ impl Leading {
             held: Vec::new(),
             is_flushing: false,
             outage: None,
+            was_frozen: false,
             notes: None,
         }
     }

@@ -54,6 +54,15 @@ impl Engine {
             Some(Outage { disconnected: leading.disconnect_all(), has_majority: false });
     }
 
+    /// Keeps wills waiting while their clients cannot reconnect. To be called early in each turn.
+    pub(super) fn postpone_wills(&mut self, is_frozen: bool) {
+        let Role::Leading(leading) = &mut self.role else { return };
+        let was_frozen = std::mem::replace(&mut leading.was_frozen, is_frozen);
+        if !is_frozen && (was_frozen || leading.outage.is_some()) {
+            leading.dispatcher.restart_reconnect_grace();
+        }
+    }
+
     /// Closes the disconnected sessions. To be called in each turn with the lease, before dispatching.
     pub(super) fn clean_up_outage(&mut self) {
         let Role::Leading(leading) = &mut self.role else { return };

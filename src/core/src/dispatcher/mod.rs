@@ -136,7 +136,7 @@ impl Dispatcher {
     ///
     /// Log time goes on from the ledger's where `clock` is behind it.
     pub fn new(options: DispatcherOptions, ledger: &Ledger, clock: Clock) -> Dispatcher {
-        let grace = Grace { term_began: ledger.time(), length: options.handover.reconnect_grace };
+        let grace = Grace { began: ledger.time(), length: options.handover.reconnect_grace };
         let mut dispatcher = Dispatcher {
             turn: Turn::new(options, ledger, clock),
             queues: Queues::new(options.page_bytes_max),
@@ -264,6 +264,11 @@ impl Dispatcher {
         if self.turn.hold_moves(is_held) && !is_held {
             self.resume_moves();
         }
+    }
+
+    /// Clients could not connect until now, so their time to reconnect starts again.
+    pub fn restart_reconnect_grace(&mut self) {
+        self.clients.restart_grace(self.turn.clock.log);
     }
 
     /// Pauses recurring jobs while a memory or disk alarm blocks publishers.

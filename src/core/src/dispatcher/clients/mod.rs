@@ -13,6 +13,7 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_model::internal::Internal;
 use isthmus_model::{IdSet, QueueId, SessionId, Time, Will};
@@ -30,6 +31,9 @@ use crate::ledger::client_bytes;
 pub(crate) use self::lifecycle::CloseOptions;
 pub(crate) use self::notes::check_sizes;
 pub use self::status::ClientStatus;
+
+/// A restarted grace period is this much longer, so that timers are not moved in every turn.
+const GRACE_STEP: Duration = Duration::from_secs(1);
 
 /// Begins and ends persistent sessions.
 pub(crate) struct ClientManager<'a> {
@@ -89,6 +93,24 @@ impl ClientSessions {
         // Much faster than inserting them one by one.
         clients.due = due.into_iter().collect();
         clients
+    }
+
+    /// See [`crate::Dispatcher::restart_reconnect_grace`].
+    pub(crate) fn restart_grace(&mut self, now: Time) {
+        let grace = &mut self.persistent.grace;
+        if grace.began >= now {
+            return;
+        }
+        grace.began = now + GRACE_STEP;
+        let end = grace.began + grace.length;
+        // Later timers do not depend on it.
+        let earlier = Vec::from_iter(self.due.iter().take_while(|(at, _)| *at < end).cloned());
+        for timer in earlier {
+            self.due.remove(&timer);
+            let key = &timer.1;
+            let moved = self.persistent.get(key).and_then(|client| self.timer_of(key, client));
+            self.due.extend(moved);
+        }
     }
 
     /// The connection that has a session open.
