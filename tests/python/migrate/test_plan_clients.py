@@ -41,6 +41,17 @@ def on_planned_ports(tmp_path, *listeners):
     return broker
 
 
+def test_settings_that_are_left_behind_are_reported(tmp_path):
+    usage = '<systemUsage><systemUsage sendFailIfNoSpace="true"/></systemUsage>'
+    report = plan(tmp_path, {"activemq.xml": activemq(["tcp://127.0.0.1:61616"], usage)}, 0)
+    assert "systemUsage sendFailIfNoSpace" in report
+    assert "a send blocks instead of failing" in report
+    (tmp_path / "rabbitmq").mkdir()
+    report = plan(tmp_path / "rabbitmq", {"rabbitmq.conf": "default_consumer_prefetch = 10"})
+    assert "the plan lacks the users" in report
+    assert "set it in each application" in report
+
+
 def test_only_the_websocket_port_is_open_to_web_pages(tmp_path):
     with Ports() as ports:
         tcp, ws = ports.take(2)

@@ -158,7 +158,7 @@ const KNOWN: &[Known] = &[
         "A slow subscriber above its pending-message-limit always loses its oldest messages."),
     known("policyEntry", Changed,
         "producerFlowControl memoryLimit cursorMemoryHighWaterMark storeUsageHighWaterMark \
-         sendFailIfNoSpace sendFailIfNoSpaceAfterTimeout blockedProducerWarningInterval",
+         blockedProducerWarningInterval",
         "Backlogs are paged to disk. To limit a queue, set max-length-bytes in its policy."),
     known("policyEntry", Changed, "queueBrowserPrefetch maxBrowsePageSize",
         "A browser uses its client's prefetch, and sees the whole queue."),

@@ -80,11 +80,27 @@ const SILENT_DIFFERENCES: [(&str, &str); 4] = [
     ),
 ];
 
+/// Both `<systemUsage>` and `<policyEntry>` can have these attributes.
+fn note_send_failures(broker: &Node, plan: &mut Plan) {
+    let detail = "It is not imported: during a memory or disk alarm, a send blocks instead of \
+                  failing. Set sendTimeout in the clients, or limit the queues with \
+                  max-length-bytes and overflow reject-publish.";
+    for parent in broker.descendants() {
+        for name in ["sendFailIfNoSpace", "sendFailIfNoSpaceAfterTimeout"] {
+            let Some(node) = parent.peek(name).map(Node::cover) else { continue };
+            if !["false", "0"].contains(&node.text.as_str()) {
+                node.note(plan, Outcome::Changed, format!("{} {name}", parent.name), detail);
+            }
+        }
+    }
+}
+
 /// ActiveMQ's defaults, and the attributes of `<broker>` that turn a feature on or off.
 fn features(broker: &Node, has_amqp: bool, plan: &mut Plan) {
     for (subject, detail) in SILENT_DIFFERENCES {
         broker.note(plan, Outcome::Changed, subject, detail);
     }
+    note_send_failures(broker, plan);
     // The auto and WebSocket connectors serve AMQP 1.0 too.
     plan.set("amqp.accept_unverified_user_id", true);
     plan.set("amqp.split_at_double_colon", false);

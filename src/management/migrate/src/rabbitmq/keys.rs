@@ -236,9 +236,15 @@ const GROUPS: &[Group] = &[
     Group(
         Manual,
         "set it on the virtual hosts, users or policies themselves",
-        "default_{queue_type,limits.*,policies.*,users.*} {,rabbit.}default_consumer_prefetch \
+        "default_{queue_type,limits.*,policies.*,users.*} \
          channel_max_per_node consumer_max_per_channel ranch_connection_max max_connections \
          web_{mqtt,stomp}.max_connections vhost_max cluster_{queue,exchange}_limit",
+    ),
+    Group(
+        Manual,
+        "Isthmus has no default prefetch for AMQP 0-9-1, so a consumer without one is unlimited; set \
+         it in each application (basic.qos)",
+        "{,rabbit.}default_consumer_prefetch",
     ),
     Group(
         Manual,

@@ -26,7 +26,7 @@ pub use running::plan_running;
 pub use users::REMOTE_GUEST;
 
 use self::source::Source;
-use crate::{Error, Files, Plan, SourceFile, WiderAccess};
+use crate::{Error, Files, Outcome, Plan, SourceFile, WiderAccess};
 
 pub(crate) fn detects(file: &SourceFile) -> bool {
     source::format(file).is_some()
@@ -35,6 +35,13 @@ pub(crate) fn detects(file: &SourceFile) -> bool {
 pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
     let mut plan = Plan { product: "RabbitMQ".to_owned(), ..Plan::default() };
     let source = Source::read(found, files, &mut plan)?;
+    if !source.has_definitions {
+        let detail = "none were found, so the plan lacks the users, permissions, virtual hosts, \
+                      queues and policies in RabbitMQ's database. Run `rabbitmqctl \
+                      export_definitions definitions.json` in this folder and plan again, or plan \
+                      from the management URL";
+        plan.note(Outcome::Changed, source.origin.clone(), "definitions", detail);
+    }
     translate(source, &mut plan)?;
     Ok(plan)
 }
