@@ -25,6 +25,7 @@ mod topic_moves;
 
 use std::sync::Arc;
 
+use isthmus_model::jms::virtual_topic;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
@@ -290,6 +291,18 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Whether it has `virtual-topic-selector-aware`.
+    pub fn is_selector_aware(&self) -> bool {
+        self.delivery.is_selector_aware
+    }
+
+    /// Whether it makes `queue` the selector-aware queue of a virtual topic.
+    pub(crate) fn selects_for(&self, queue: &str) -> bool {
+        let prefix = self.virtual_topic_prefix.as_ref();
+        self.is_selector_aware()
+            && virtual_topic(queue).or_else(|| prefix?.topic_of(queue)).is_some()
+    }
+
     /// Whether it sets options that exchanges store.
     fn has_exchange_keys(&self) -> bool {
         self.alternate_exchange.is_some()

@@ -90,7 +90,15 @@ class OldActiveMq(Peer):
         """An attribute of the broker's MBean, or of one below it, such as
         `destinationType=Queue,destinationName=orders`."""
         name = f"org.apache.activemq:type=Broker,brokerName=localhost,{bean}".rstrip(",")
-        body = json.dumps({"type": "read", "mbean": name, "attribute": attribute}).encode()
+        return self._ask(type="read", mbean=name, attribute=attribute)
+
+    def execute(self, operation, *arguments):
+        """Calls an operation of the broker's MBean."""
+        name = "org.apache.activemq:type=Broker,brokerName=localhost"
+        return self._ask(type="exec", mbean=name, operation=operation, arguments=arguments)
+
+    def _ask(self, **fields):
+        body = json.dumps(fields).encode()
         login = base64.b64encode(b"admin:admin").decode()
         headers = {"Authorization": f"Basic {login}", "Origin": self.jolokia}
         request = urllib.request.Request(f"{self.jolokia}/api/jolokia/", body, headers)

@@ -1,12 +1,14 @@
 """What `migrate start` observes at the real brokers. The rolling moves test it under load."""
 
 from collections import Counter
+from contextlib import contextmanager
+from urllib.parse import quote
 
 import pytest
 
 from members import Client, Member, numbers, until
 from moving import Commands, NewBroker
-from old_activemq import XML, OldActiveMq
+from old_activemq import XML, OldActiveMq, xml_with
 from rawmqtt import Mqtt
 from rawstomp import Stomp
 from test_follow import consuming, wait_row
@@ -197,3 +199,153 @@ def test_an_activemq_standby_is_not_read_as_an_empty_broker(tmp_path):
         source = ["--from", active.url, "--management", standby.jolokia.replace("//", "//admin:admin@")]
         until(lambda: "is a standby" in new.migrate("start", *source, status=1), within_s=60)
         assert "is a standby" in new.migrate("move", "--all", *source, status=1)
+
+
+DIALECT = {"listeners.stomp_dialect": '{ any = "activemq" }'}
+DURABLE = {"activemq__subscriptionName": "s"}
+
+
+def start(old, new, hold="2s"):
+    management = old.jolokia.replace("//", "//admin:admin@")
+    return new.migrate("start", "--from", old.url, "--management", management, "--hold", hold)
+
+
+def wait_prepared(new, name):
+    until(lambda: name in [it["name"] for it in Client(new.ports).api("GET", "migrations")], within_s=60)
+    new.wait(name, lambda move: move["state"] == "prepared")
+
+
+@contextmanager
+def billing(port, topic, **options):
+    with Stomp(port, **{"client-id": "billing"}) as client:
+        client.subscribe(f"/topic/{topic}", **DURABLE, **options)
+        yield client
+        client.request("DISCONNECT")
+
+
+@pytest.mark.parametrize(("topic", "selector"), [("b", None), ("a", "kind = 'new'")])
+def test_a_replaced_subscription_is_not_fed_by_the_old_one(tmp_path, topic, selector):
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", DIALECT) as new:
+        api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])
+
+        def publish(topic, kind, first):
+            for at, port in enumerate(ports):
+                with Stomp(port) as client:
+                    client.request("SEND", b"%d" % (first + at), destination=f"/topic/{topic}", kind=kind, persistent="true")
+
+        with billing(ports[0], "a", selector="kind = 'old'"):
+            start(old, new)
+            wait_prepared(new, "topic://a")
+        publish("a", "old", 0)
+        with billing(ports[1], "a", selector="kind = 'old'") as subscriber:
+            assert read(subscriber, 2) == numbers(2)
+        with billing(ports[1], topic, selector=selector) as subscriber:
+            publish("a", "old", 2)
+            assert subscriber.reads_nothing(5)
+            wait_prepared(new, f"topic://{topic}")
+            publish(topic, "new", 4)
+            assert read(subscriber, 2) == numbers(2, 4)
+            assert "'s' was replaced" in wait_row(api, "client://billing")["problem"]
+            assert "'s' of 'billing' has 2 messages" in str(api.api("POST", "migration/finish", {}))
+            old.execute("destroyDurableSubscriber", "billing", "s")
+            new.migrate("finish")
+
+
+def test_a_subscription_that_was_replaced_at_activemq_keeps_its_backlog(tmp_path):
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", DIALECT) as new:
+        api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])
+        with billing(ports[0], "a"):
+            start(old, new)
+        with billing(ports[1], "a"):
+            wait_row(api, "client://billing", direction="here")
+        wait_row(api, "client://billing", direction="none")
+        until(lambda: len(old.read("InactiveDurableTopicSubscribers")) == 1)
+        with billing(ports[0], "b"):
+            wait_prepared(new, "topic://b")
+        send(ports[0], "/topic/b", numbers(3))
+        wait_row(api, "client://billing", messages_old=3)
+        with billing(ports[1], "b") as subscriber:
+            assert read(subscriber, 3) == numbers(3)
+
+
+def test_a_forced_finish_keeps_the_messages_of_topic_moves(tmp_path):
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", DIALECT) as new:
+        api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])
+        with Stomp(ports[0]) as there, Stomp(ports[1]) as here:
+            there.subscribe("/topic/a")
+            here.subscribe("/topic/a")
+            here.subscribe("/topic/idle", "idle")
+            start(old, new)
+            for name in ("topic://a", "topic://idle"):
+                wait_prepared(new, name)
+                until(lambda name=name: "idle" in api.api("GET", f"bridges/{{vhost}}/move.{quote(name, safe='')}")["state"])
+            for bridge in ("move.topic://a", "rollback.topic://a"):
+                new.run("bridges", "pause", bridge)
+                until(lambda bridge=bridge: "paused" in new.run("bridges", "show", bridge))
+            send(ports[0], "/topic/a", numbers(3))
+            send(ports[1], "/topic/a", numbers(4, 3))
+            assert (read(there, 3), read(here, 4)) == (numbers(3), numbers(4, 3))
+
+            said = new.migrate("finish", "--force")
+            until(lambda: len(old.read("InactiveDurableTopicSubscribers") + old.read("DurableTopicSubscribers")) == 1)
+            until(lambda: [it["name"] for it in api.api("GET", "queues") if "bridge." in it["name"]] == ["bridge.rollback.topic://a"])
+            assert "queue 'bridge.rollback.topic://a' in vhost '/' keeps 4 messages" in said
+            assert "the durable subscription 'bridge' of 'isthmus-move.topic://a-" in said
+            assert "idle" not in said
+            assert "has 3 messages; move its topic again" in new.migrate("status", "--switch-off", status=1)
+
+            start(old, new)
+            assert (read(there, 4), read(here, 3)) == (numbers(4, 3), numbers(3))
+
+
+VIRTUAL = """<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
+  <virtualTopic name="VirtualTopic.>" selectorAware="true"/>
+  <compositeTopic name="alerts" forwardOnly="false"><forwardTo><queue physicalName="pager"/></forwardTo></compositeTopic>
+  <compositeQueue name="orders" forwardOnly="false"><forwardTo><queue physicalName="audit"/></forwardTo></compositeQueue>
+</virtualDestinations></virtualDestinationInterceptor></destinationInterceptors>"""
+
+
+def test_virtual_destinations_that_lose_or_duplicate_messages_are_reported(tmp_path):
+    with OldActiveMq(tmp_path / "old", xml_with(VIRTUAL)) as old, NewBroker(tmp_path / "new", DIALECT) as new:
+        api, ports, queue = Client(new.ports), (old.stomp_port, new.ports["any"]), "Consumer.A.VirtualTopic.T"
+        with Stomp(ports[0]) as there, Stomp(ports[1]) as here:
+            for name in ("/topic/alerts", "/topic/plain", "/queue/pager", "/queue/orders", "/queue/audit"):
+                there.subscribe(name, name)
+            there.subscribe(f"/queue/{queue}", selector="n > 0")
+            unplanned = start(old, new, "1h")
+            assert f"Warning: {queue}: ActiveMQ does not report whether" in unplanned
+            assert "Warning: replies through temporary queues" in unplanned
+
+            api.add_policy("picky", r"^Consumer\.", "queues", virtual_topic_selector_aware=True)
+            api.add_policy("alerts", "^alerts$", "topics", forward_to=[{"queue": "pager"}])
+            api.add_policy("orders", "^orders$", "queues", forward_to=[{"queue": "audit"}])
+            said = start(old, new, "1h")
+            assert "Warning: policy 'picky': a selector-aware virtual topic" in said
+            assert "Warning: policy 'alerts', policy 'orders': both brokers expand" in said
+            assert f"Needs the operator: {queue} in vhost /: a selector-aware" in said
+            assert "Needs the operator: topic://alerts in vhost /: both brokers expand" in said
+            assert wait_row(api, "topic://plain", direction="both")["problem"] is None
+
+            # It has no hold time.
+            there.request("UNSUBSCRIBE", id="s")
+            here.subscribe(f"/queue/{queue}")
+            wait_row(api, queue, direction="here")
+
+            # A composite queue is not forwarded, and a topic no longer once it is moved.
+            start(old, new, "1s")
+            until(lambda: "composite queue" in (wait_row(api, "orders")["problem"] or ""))
+            new.migrate("move", "topic://alerts", "--detach")
+            wait_row(api, "topic://alerts", direction="here", problem=None)
+            send(ports[1], "/topic/alerts", [b"0"])
+            send(ports[1], "/queue/orders", [b"1"])
+            assert read(there, 2) == numbers(2)
+
+
+def test_rabbitmq_queues_that_do_not_cross_brokers_are_reported(rabbitmq, new):
+    management = f"http://guest@127.0.0.1:{rabbitmq.ports['http']}"
+    with rabbitmq.channel() as channel:
+        channel.exchange_declare("cache", "fanout")
+        channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, "cache")
+        said = Commands(new.ports).migrate("start", "--from", rabbitmq.uri(), "--management", management, "--dry-run")
+    assert "Warning: cache: exclusive queues are bound" in said
+    assert "and direct reply-to, do not cross brokers" in said

@@ -99,7 +99,7 @@ impl Subscription {
     }
 
     /// The subscription that queue arguments record; `None` for any other queue.
-    pub(super) fn from_arguments(arguments: &Table) -> Option<Subscription> {
+    pub fn from_arguments(arguments: &Table) -> Option<Subscription> {
         let Value::List(topics) = arguments.get(TOPICS)? else { return None };
         let is_set = |name| arguments.get(name) == Some(&Value::Bool(true));
         Some(Subscription {

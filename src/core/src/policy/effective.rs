@@ -501,6 +501,26 @@ impl Policies {
         self.topics.get(vhost)?.iter().find(|named| named.policy.pattern.matches(topic)).cloned()
     }
 
+    /// The policies that may apply to the topics of a name, which can have wildcards.
+    pub fn of_topics(&self, vhost: &str, name: &str) -> Vec<Arc<NamedPolicy>> {
+        if !is_pattern(name) {
+            return Vec::from_iter(self.of_topic(vhost, name));
+        }
+        let all = self.topics.get(vhost).into_iter().flatten();
+        all.filter(|named| may_overlap(&named.policy.pattern, name)).cloned().collect()
+    }
+
+    /// The policies of a virtual host, without its operator policies.
+    pub fn of_vhost(&self, vhost: &str) -> impl Iterator<Item = &Arc<NamedPolicy>> {
+        self.vhosts.get(vhost).into_iter().flat_map(|[policies, _]| policies)
+    }
+
+    /// Whether a JMS queue of this name collects only what a connected consumer selects.
+    pub fn is_selector_aware(&self, vhost: &str, queue: &str) -> bool {
+        self.have_selected
+            && self.of_new_queue(vhost, queue).definition().is_some_and(|it| it.selects_for(queue))
+    }
+
     /// What applies to an exchange.
     pub fn of_exchange(&self, vhost: &str, name: &str) -> Effective {
         self.first(vhost, |policy| policy.matches_exchange(name))

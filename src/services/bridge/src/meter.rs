@@ -82,6 +82,8 @@ pub(crate) struct Stats {
     pub(crate) has_stopped_cleanly: bool,
     /// Whether the follower pauses and resumes it.
     pub(crate) is_followed: bool,
+    /// Whether its own queue or subscription outlives it, because a move was finished by force.
+    pub(crate) keeps_backlog: bool,
     /// Whether a rollback has left its queue to an application.
     pub(crate) is_yielding: bool,
     /// Only a migration's bridge has one.

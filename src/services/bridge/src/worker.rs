@@ -238,6 +238,12 @@ impl Worker {
                 tracing::info!("paused after a restore: the remote source is left unchanged");
                 return Ok(());
             }
+            if next.is_none() && self.meter.lock().keeps_backlog {
+                if let Input::Local(place, from) = &cx.definition.input {
+                    crate::local::source::release(&cx, place, from).await?;
+                }
+                return Ok(());
+            }
             // After a finished rollback, consumers may still retry through a delivery's exchange.
             if let (Output::Amqp091(uris, _), None) = (&cx.definition.output, &next)
                 && !old.mode.moves_messages()

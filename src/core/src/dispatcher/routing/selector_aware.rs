@@ -1,7 +1,7 @@
 //! `virtual-topic-selector-aware`: a virtual topic's queue gets only what a connected consumer selects.
 
 use isthmus_model::QueueId;
-use isthmus_model::jms::{TOPIC_EXCHANGE, virtual_topic};
+use isthmus_model::jms::TOPIC_EXCHANGE;
 
 use super::Router;
 use crate::dispatcher::queues::Queue;
@@ -9,11 +9,7 @@ use crate::filtering::Routed;
 
 impl Queue {
     fn is_selector_aware(&self) -> bool {
-        self.policies().definition().is_some_and(|policy| {
-            let (name, prefix) = (&*self.def.name, policy.virtual_topic_prefix.as_ref());
-            policy.delivery.is_selector_aware
-                && virtual_topic(name).or_else(|| prefix?.topic_of(name)).is_some()
-        })
+        self.policies().definition().is_some_and(|policy| policy.selects_for(&self.def.name))
     }
 }
 

@@ -98,7 +98,7 @@ pub struct FollowedQueue {
     pub messages_old: Option<u64>,
     /// Why its consumers cannot move one at a time.
     pub attention: Vec<Attention>,
-    /// Why its move cannot be created, turned or run.
+    /// Why its move cannot be created, turned or run, or can lose or duplicate messages.
     pub problem: Option<String>,
 }
 
@@ -193,4 +193,7 @@ pub struct FinishMigrationResult {
     pub draining: bool,
     /// The check of the old broker; null if it was forced, or all queues are rolled back.
     pub switch_off: Option<SwitchOff>,
+    /// Where the topic messages are that a forced finish has not forwarded.
+    #[serde(default)]
+    pub kept: Vec<String>,
 }

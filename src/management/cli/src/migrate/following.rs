@@ -198,6 +198,7 @@ pub(super) fn finish(broker: &Broker, force: bool) -> Result<(), ManageError> {
     }
     if !broker.json {
         say("The migration is finished. Nothing is forwarded or copied any more.");
+        result.kept.iter().for_each(|text| say(&format!("Warning: {}", printable(text))));
     }
     Ok(())
 }

@@ -19,6 +19,10 @@ use crate::{Broker, ManageError, say};
 
 const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
 
+const KEPT: &str = "Topic messages that were not forwarded are kept: here in the queue \
+    bridge.rollback.NAME, and at the old broker in the move's subscription, which keeps collecting \
+    messages. The broker's log names each one that remains.";
+
 /// Which moves a command is for.
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
@@ -374,6 +378,9 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
         }
         for what in BTreeSet::from_iter(finished.iter().map(|one| unchecked(one, args))) {
             say(&format!("Not checked: {what}. Their messages are no longer forwarded."));
+        }
+        if args.force && finished.iter().any(|one| one.kind == MoveKind::Topic) {
+            say(KEPT);
         }
         status::print_old_brokers(finished.iter().map(|one| &one.body));
     }

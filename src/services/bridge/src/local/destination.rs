@@ -23,10 +23,10 @@ use super::{change, ensure_queue, super_stream};
 use crate::amqp091::head;
 use crate::context::Context;
 use crate::definition::{Place, Queue};
-use crate::end::{Destination, Failure, Verdict, Work};
+use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
-use crate::migration::address;
+use crate::migration::{address, replaced};
 use crate::mqtt::qos0;
 use crate::openwire;
 use crate::transform::MARKS;
@@ -240,6 +240,12 @@ impl LocalDestination {
             let text = format!("this broker is {}", shortage.reason());
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
             return Ok(());
+        }
+        // The source notices it within a second, and returns these messages.
+        let ended = replaced::ended_queues(&self.cx).await?;
+        if batch.iter().any(|it| !it.is_redriven && ended.contains(&it.routing_key)) {
+            let failure = Failure::temporary("a durable subscription has changed here");
+            return Err(failure.caused_by(Cause::Outage));
         }
         let now: Arc<[u8]> = unix_ms(self.cx.shared.broker.wall_clock()).to_be_bytes().into();
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());

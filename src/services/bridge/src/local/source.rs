@@ -137,6 +137,21 @@ pub(crate) async fn retire(
     Ok(change(&client, if deletes { delete } else { TopologyChange::Unbind(binding) }).await?)
 }
 
+/// Unbinds the bridge's own queue, and deletes it only if it is empty.
+pub(crate) async fn release(cx: &Context, place: &Place, from: &Consuming) -> Result<(), Failure> {
+    let Some(binding) = binding(from) else { return Ok(()) };
+    let name = from.queue.name.as_str().into();
+    let delete = TopologyChange::DeleteQueue { name, if_unused: true, if_empty: true };
+    let client = cx.client(place).await?;
+    for step in [TopologyChange::Unbind(binding), delete] {
+        match change(&client, step).await {
+            Ok(()) | Err(CommandError::NotFound(_) | CommandError::Precondition(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
 /// The message that the bridge gets next. It stays in its queue.
 pub(crate) async fn peek(shared: &Shared, client: &Client, from: &Consuming) -> Option<Message> {
     let (queue, encodings, now_ms) =

@@ -442,7 +442,11 @@ impl Acting<'_> {
             }
         }
         self.bridges.remember_finished(found, is_forced).await?;
-        self.delete(found).await
+        if is_forced {
+            self.delete_by_force(found).await.map(drop)
+        } else {
+            self.delete(found).await
+        }
     }
 
     /// Deletes a move that the follower no longer needs.

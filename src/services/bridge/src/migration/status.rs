@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::compare::Summary;
 use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
-use super::{Kind, Leg, Move, bridge_name, names, topics, warnings};
+use super::{Kind, Leg, Move, bridge_name, follow, hazards, names, topics, warnings};
 use crate::definition::Uri;
 use crate::end::Failure;
 use crate::local::scheduled::{may_arrive, may_get_retries};
@@ -201,6 +201,9 @@ impl Bridges {
         Box::pin(async move {
             let (mut all, mut surveys) = (Vec::new(), HashMap::new());
             let moves = self.moves(vhost, None);
+            // They fail only on a node that no longer leads.
+            let policies = hazards::policies(&self.shared).await.unwrap_or_default();
+            let topology = follow::topology(&self.shared).await.ok();
             for each in &moves {
                 if let Some(queue) = each.queue_for_sqs() {
                     all.push(self.status_to_sqs(each, queue).await);
@@ -232,7 +235,14 @@ impl Bridges {
                     }
                 }
                 status.warnings.extend(warnings::of_mismatch(each));
-                status.warnings.extend(warnings::of_withheld(each, status.left));
+                status
+                    .warnings
+                    .extend(each.hazard(&policies).map(|it| format!("{}: {it}", each.name)));
+                let survey = surveyed.and_then(|it| it.made.as_ref().as_ref().ok());
+                match topology.as_ref().map(|it| each.ended_warnings(it, survey)) {
+                    Some(ended) if !ended.is_empty() => status.warnings.extend(ended),
+                    _ => status.warnings.extend(warnings::of_withheld(each, status.left)),
+                }
                 status.warnings.extend(self.shared_subscription_warning(each).await);
                 status.losses = self.losses(each, None).await.unwrap_or_default();
                 all.push(status);

@@ -16,7 +16,8 @@ use isthmus_model::{
 };
 
 use super::actions::Acting;
-use super::{Kind, Move, bridge_name, topics};
+use super::follow::topology;
+use super::{Kind, Move, bridge_name, replaced, topics};
 use crate::definition::migration::IS_ROLLBACK;
 use crate::definition::{Definition, Input, JmsSource};
 use crate::manage::Action;
@@ -165,6 +166,7 @@ impl Bridges {
         let (mut new, mut plain) =
             (TopicMoves { moved: BTreeSet::new(), ..old.clone() }, Vec::new());
         change(&mut new);
+        let topology = topology(&self.shared).await?;
         for each in &others {
             // The messages of another broker's topic would never come through this move.
             let is_foreign = |topic: &&Definition| topic.shown("src-uri") != each.shown("src-uri");
@@ -182,9 +184,11 @@ impl Bridges {
                     new.moved.insert(from.destination.as_str().into());
                 }
                 Input::OpenWire(_, JmsSource::Subscriptions { consumers, .. }) => {
-                    new.moved.extend(
-                        consumers.iter().filter_map(|(_, it)| it.as_deref().map(Arc::from)),
-                    );
+                    let all =
+                        consumers.iter().filter_map(|(from, it)| Some((from, it.as_deref()?)));
+                    let fed =
+                        all.filter(|(from, it)| !replaced::is_replaced(&topology, vhost, from, it));
+                    new.moved.extend(fed.map(|(_, queue)| Arc::from(queue)));
                 }
                 _ => {}
             }

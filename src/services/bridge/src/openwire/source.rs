@@ -1,6 +1,6 @@
 //! Consumes a queue, a topic or durable subscriptions of another broker.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,10 @@ use crate::context::Context;
 use crate::definition::{JmsSource, Uri};
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Id, Message, OVERSIZED_BYTES_MAX, Receipt, Unread, hash};
+use crate::migration::replaced::ended_queues;
 
 /// The name of the bridge's own durable subscription.
-const OWN_SUBSCRIPTION: &str = "bridge";
+pub(crate) const OWN_SUBSCRIPTION: &str = "bridge";
 
 /// ActiveMQ takes these for "not set", and may replace them with a policy's prefetch of 0.
 const DEFAULT_PREFETCHES: [u16; 2] = [100, 1000];
@@ -31,6 +32,8 @@ struct OpenWireSource {
     connection: Connection,
     /// By their numbers, each perhaps with the local queue that its messages go to.
     consumers: Vec<(Consumer, Option<String>)>,
+    /// The local queues whose subscriptions it leaves out.
+    ended: BTreeSet<String>,
     is_started: bool,
     unread: Unread,
     last_tag: u64,
@@ -41,7 +44,7 @@ struct OpenWireSource {
     lag: (Duration, Instant),
 }
 
-fn own_client_id(cx: &Context) -> String {
+pub(crate) fn own_client_id(cx: &Context) -> String {
     format!("isthmus-{}-{}", cx.name, cx.vhost_mark)
 }
 
@@ -50,7 +53,7 @@ pub(crate) async fn open(
     uris: &[Uri],
     from: &JmsSource,
 ) -> Result<Box<dyn Source>, Failure> {
-    let (client_id, consumers) = match from {
+    let (client_id, mut consumers) = match from {
         JmsSource::Jobs(destinations) => return jobs::open(cx, uris, destinations).await,
         // The server refuses this client id until it has requeued what the last connection held.
         // Otherwise later messages would overtake those.
@@ -61,6 +64,8 @@ pub(crate) async fn open(
         }
         JmsSource::Subscriptions { client_id, consumers } => (client_id.clone(), consumers.clone()),
     };
+    let ended = ended_queues(cx).await?;
+    consumers.retain(|(_, queue)| queue.as_ref().is_none_or(|it| !ended.contains(it)));
     // The running bridge has the client id.
     let connection = Connection::open(cx, uris, (!cx.is_test).then_some(&client_id)).await?;
     cx.meter.recent.lock().reconnect();
@@ -68,6 +73,7 @@ pub(crate) async fn open(
         cx: Arc::clone(cx),
         connection,
         consumers,
+        ended,
         is_started: false,
         unread: Unread::default(),
         last_tag: 0,
@@ -192,7 +198,12 @@ impl Source for OpenWireSource {
 
     /// OpenWire does not report the length of a queue.
     fn tick(&mut self) -> Work<'_, Option<u64>> {
-        Box::pin(std::future::ready(Ok(None)))
+        Box::pin(async move {
+            if ended_queues(&self.cx).await? != self.ended {
+                return Err(Failure::temporary("a durable subscription has changed here"));
+            }
+            Ok(None)
+        })
     }
 
     fn lag(&self) -> Option<Duration> {

@@ -7,7 +7,7 @@ import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState, notice, slot, stack } from '../../ui/card.js'
-import { ask } from '../../ui/dialog.js'
+import { ask, inform } from '../../ui/dialog.js'
 import { checkbox, row } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
 import { countOrDash, withoutOptions } from './model.js'
@@ -82,7 +82,11 @@ function finish(last) {
       isBlocked && force.node,
     ],
     requests: () => [{ method: 'POST', path: 'migration/finish', body: { force: force.value() } }],
-    then: (/** @type {Api.FinishMigrationResult[]} */ [result]) => result.finished ? refreshNow() : finish(result),
+    then: (/** @type {Api.FinishMigrationResult[]} */ [result]) => {
+      if (!result.finished) return finish(result)
+      refreshNow()
+      if (result.kept?.length) inform({ title: 'Messages were not forwarded', isWide: true, content: result.kept.map((text) => el('p', {}, text)) })
+    },
   })
 }
 
@@ -128,7 +132,7 @@ function summary({ from, state, hold_seconds: hold, error, queues }) {
         el('p', {}, `Messages follow their consumers after a hold time of ${duration(hold)}. Point your applications at this broker in any order.`)),
     error && notice('danger', withoutOptions(error)),
     flagged > 0 && notice('warning', el('b', {}, `${counted(flagged, 'queue')} may need an operator`),
-      el('p', {}, 'Move the consumers of each marked queue together, and set its direction.')),
+      el('p', {}, 'Follow the advice in its row. For a marked queue, move its consumers together, and set its direction.')),
   ]
 }
 

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use isthmus_broker::Topology;
+use isthmus_api::migrations::following::Attention;
+use isthmus_broker::{Policies, Topology};
+use isthmus_contract::jms::virtual_topic;
 use isthmus_model::ExchangeKind;
 
 use super::old::OldBroker;
 use super::stored::Migration;
 use crate::definition::Uri;
+use crate::migration::hazards;
 use crate::migration::warnings::listed;
 
 impl Migration {
@@ -22,6 +25,8 @@ impl Migration {
         &self,
         old: &OldBroker,
         topology: &Topology,
+        policies: &Policies,
+        exclusively_bound: BTreeSet<String>,
         is_cluster: bool,
     ) -> Vec<String> {
         let limited = old.sources.iter().filter(|(_, it)| it.is_limited && it.consumers > 0);
@@ -30,7 +35,12 @@ impl Migration {
             .flatten()
             .filter(|it| !self.is_activemq && it.kind == ExchangeKind::ConsistentHash);
         let management = self.management_uri().ok().filter(|_| self.from.len() > 1);
-        let all: [(BTreeSet<String>, &str); 5] = [
+        let selective = old.sources.iter().filter(|(key, it)| {
+            it.attention.contains(&Attention::Selective)
+                && virtual_topic(&key.name).is_some()
+                && !policies.is_selector_aware(&key.vhost, &key.name)
+        });
+        let all: [(BTreeSet<String>, &str); 7] = [
             (
                 self.files().into_iter().filter(|_| is_cluster).collect(),
                 "these files were checked only on the leader. Put them on every node, or forwarding \
@@ -53,6 +63,17 @@ impl Migration {
                  publishers",
             ),
             (
+                exclusively_bound,
+                "exclusive queues are bound to these exchanges, and miss every message that is \
+                 published at the other broker. Move their owners together with the publishers",
+            ),
+            (
+                selective.map(|(key, _)| key.name.to_string()).collect(),
+                "ActiveMQ does not report whether their virtual topic is selectorAware. If it is, \
+                 messages are lost when their consumers change brokers; turn it off first, or stop \
+                 the publishers until the consumers have moved",
+            ),
+            (
                 hashing.map(|it| it.name.to_string()).collect(),
                 "a consistent-hash exchange can route a key to another queue at each broker. Move \
                  its publishers together",
@@ -61,6 +82,18 @@ impl Migration {
         let found = all.into_iter().filter(|(names, _)| !names.is_empty());
         let mut cautions =
             Vec::from_iter(found.map(|(names, text)| format!("{}: {text}", listed(names))));
+        if self.is_activemq {
+            cautions.extend(hazards::cautions(policies, &self.vhost));
+        }
+        // These exist too briefly to be detected.
+        let replies = match self.is_activemq {
+            true => "temporary queues and temporary topics",
+            false => "exclusive or auto-delete queues, and direct reply-to,",
+        };
+        cautions.push(format!(
+            "replies through {replies} do not cross brokers, and are lost if the request was \
+             forwarded. Move such clients together with the services that reply to them"
+        ));
         cautions.extend(old.limits_problem.iter().map(|problem| {
             format!(
                 "the old broker's connection limits were not all checked ({problem}). Each queue takes \

@@ -55,7 +55,7 @@ impl Bridges {
             self.following.view.lock().drains_until = draining.then(|| Instant::now() + DRAINS_FOR);
         }
         let finished = answer.answer == SwitchOffAnswer::Yes && !has_two_way;
-        Ok(FinishMigrationResult { finished, draining, switch_off: Some(answer) })
+        Ok(FinishMigrationResult { finished, draining, switch_off: Some(answer), kept: Vec::new() })
     }
 
     /// Deletes the migration's moves, once the old broker can be switched off or all queues are
@@ -72,7 +72,7 @@ impl Bridges {
     ) -> BoxFuture<'a, Result<FinishMigrationResult, CommandError>> {
         Box::pin(async move {
             let migration = self.shared.migration().ok_or_else(not_running)?;
-            let result = match is_forced || migration.finished_ms.is_some() {
+            let mut result = match is_forced || migration.finished_ms.is_some() {
                 true => FinishMigrationResult { finished: true, ..Default::default() },
                 false => self.check_finish(&migration).await?,
             };
@@ -90,7 +90,11 @@ impl Bridges {
                 let acting = Acting { bridges: self, user, operator, vhost };
                 if is_checked {
                     self.remember_finished(&each, is_forced).await?;
-                    acting.delete(&each).await?;
+                    if is_forced {
+                        result.kept.extend(acting.delete_by_force(&each).await?);
+                    } else {
+                        acting.delete(&each).await?;
+                    }
                 } else {
                     acting.retire(&each).await?;
                 }

@@ -19,7 +19,7 @@ use crate::supervisor::Shared;
 /// Queues that are read in one turn.
 const SLICE: usize = 100;
 
-pub(super) async fn topology(shared: &Shared) -> Result<Topology, CommandError> {
+pub(in crate::migration) async fn topology(shared: &Shared) -> Result<Topology, CommandError> {
     let copy = shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
     copy.await.ok_or(CommandError::NotLeader)
 }

@@ -26,6 +26,7 @@ use isthmus_model::CommandError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::local::topology;
 use self::step::{Step, Tracks};
 use self::stored::{Migration, TEMPLATE};
 use super::actions::value;

@@ -23,6 +23,8 @@ const QUEUES: &str = "queues?columns=vhost,name,type,messages,exclusive,auto_del
                       effective_policy_definition,message_stats.get,message_stats.get_no_ack,\
                       message_stats.get_empty";
 
+const BINDINGS: &str = "bindings?columns=vhost,source,destination,destination_type";
+
 /// The policy keys by which a queue drops or rejects messages. Its arguments begin with `x-`.
 const LIMITS: [&str; 4] = ["message-ttl", "expires", "max-length", "max-length-bytes"];
 
@@ -51,6 +53,7 @@ pub(super) struct OldBroker {
     pub(super) topics: BTreeSet<String>,
     /// RabbitMQ's, which have no moves.
     pub(super) auto_delete_queues: BTreeSet<String>,
+    pub(super) exclusive_queues: BTreeSet<Key>,
     pub(super) has_jobs: bool,
     pub(super) limits: Vec<ConnectionLimit>,
     /// Why its limits could not be read.
@@ -77,6 +80,29 @@ impl Migration {
             })
         };
         observed.await.map_err(|problem| format!("the management API at {uri}: {problem}"))
+    }
+
+    /// The exchanges that RabbitMQ's exclusive queues are bound to.
+    pub(super) async fn exclusively_bound(
+        &self,
+        shared: &Shared,
+        old: &OldBroker,
+    ) -> Result<BTreeSet<String>, String> {
+        if old.exclusive_queues.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let uri = self.management_uri()?;
+        let api = Management::new(shared, &self.vhost, &uri)?;
+        let bindings = rabbitmq::list(&api, BINDINGS).await;
+        let exchange = |binding: &Json| {
+            let queue = Key::new(binding["vhost"].as_str()?, binding["destination"].as_str()?);
+            let source = binding["source"].as_str().filter(|it| !it.is_empty())?;
+            (binding["destination_type"] == "queue" && old.exclusive_queues.contains(&queue))
+                .then(|| source.to_owned())
+        };
+        let bindings =
+            bindings.map_err(|problem| format!("the management API at {uri}: {problem}"))?;
+        Ok(bindings.iter().filter_map(exchange).collect())
     }
 
     /// The old broker's virtual hosts. Fails unless the management user sees all of them.
@@ -114,6 +140,9 @@ fn of_rabbitmq(queues: &[Json], consumers: &[Json]) -> OldBroker {
         let arguments = &queue["arguments"];
         if queue["auto_delete"] == true && Internal::of_name(&key.name).is_none() {
             old.auto_delete_queues.insert(key.name.to_string());
+        }
+        if queue["exclusive"] == true && arguments[PURPOSE].is_null() {
+            old.exclusive_queues.insert(key.clone());
         }
         if queue["exclusive"] == true
             || queue["auto_delete"] == true

@@ -18,7 +18,7 @@ use super::stored::Migration;
 use super::topics::Topics;
 use crate::migration::actions::Acting;
 use crate::migration::subscribers::{Hold, relay};
-use crate::migration::{Kind, Move, names};
+use crate::migration::{Kind, Move, hazards, names, replaced};
 use crate::stored::{Key, Owner};
 use crate::supervisor::Bridges;
 
@@ -83,6 +83,8 @@ struct Seen<'a> {
     old: Option<&'a OldSource>,
     /// Whether it would drop or reject messages at either broker while they wait.
     is_limited: bool,
+    /// Whether its move omits a durable subscription.
+    is_outdated: bool,
 }
 
 impl Move {
@@ -232,6 +234,7 @@ impl Step<'_> {
             None if is_client && wanted != Direction::Here => None,
             None => is_observed.then_some(Change::Define),
             Some(_) if self.redefines => Some(Change::Define),
+            Some(_) if seen.is_outdated && wanted == Direction::Here => Some(Change::Define),
             Some(current) => (current != wanted).then_some(Change::Turn(wanted)),
         }
     }
@@ -277,11 +280,12 @@ impl Step<'_> {
         }
         keys.extend(more.iter().map(|name| Key::new(&migration.vhost, name)));
         let subscriptions = self.old.map_or(&[][..], |old| &old.subscriptions[..]);
+        let (ended, alike): (Vec<_>, Vec<_>) = (subscriptions.iter().cloned())
+            .partition(|old| replaced::is_old_replaced(&topology, &migration.vhost, old));
         if migration.is_activemq && self.old.is_some() {
-            self.bridges
-                .hold_subscriptions(&migration.vhost, Hold::Followed, subscriptions)
-                .await?;
+            self.bridges.hold_subscriptions(&migration.vhost, Hold::Followed, &alike).await?;
         }
+        let policies = hazards::policies(shared).await?;
         let sources = local::sources(shared, &topology, &keys, subscriptions).await?;
 
         let (now, hold) = (Instant::now(), Duration::from_secs(migration.hold_seconds));
@@ -290,9 +294,13 @@ impl Step<'_> {
         for key in &keys {
             let (found, here) = (moves.get(key), sources.get(key));
             let old = self.old.and_then(|it| it.sources.get(key));
-            let is_limited =
-                here.is_some_and(|it| it.is_limited) || old.is_some_and(|it| it.is_limited);
-            let seen = Seen { key, found, here: here.map(|it| it.receivers), old, is_limited };
+            let is_limited = here.is_some_and(|it| it.is_limited)
+                || old.is_some_and(|it| it.is_limited)
+                || migration.is_activemq && policies.is_selector_aware(&key.vhost, &key.name);
+            let is_outdated =
+                found.is_some_and(|it| alike.iter().any(|old| it.omits(&topology, old)));
+            let here = here.map(|it| it.receivers);
+            let seen = Seen { key, found, here, old, is_limited, is_outdated };
             let current = found.map_or(Direction::None, Move::direction);
             let track = tracks.entry(key.clone()).or_insert_with(|| Track::new(now, current));
             let ruled = track.decide(&seen, hold, now);
@@ -323,7 +331,14 @@ impl Step<'_> {
                 changes.extend(change.map(|change| (key, change)));
             }
             let row = self.row(&seen, track, now);
-            rows.push(FollowedQueue { problem: obstacle.or(row.problem.clone()), ..row });
+            let client_id = key.name.strip_prefix(names::CLIENT);
+            let problem = (obstacle.or(row.problem.clone()))
+                .or_else(|| found?.hazard(&policies).map(str::to_owned))
+                .or_else(|| {
+                    let old = ended.iter().find(|old| Some(&*old.client_id) == client_id)?;
+                    Some(replaced::advice(&old.name))
+                });
+            rows.push(FollowedQueue { problem, ..row });
         }
 
         let mut failures = self.withhold_excess(&mut changes, &moves);

@@ -66,6 +66,12 @@ fn subscription(bean: &Json) -> Option<Result<OldSubscription, String>> {
     }))
 }
 
+/// The client id and the backlog of a move's own subscription, if nothing reads it.
+fn left_by_move(bean: &Json) -> Option<(String, u64)> {
+    let client_id = text(&bean["ClientId"]).filter(|id| is_move(id) && bean["Active"] == false)?;
+    Some((client_id, bean["PendingQueueSize"].as_u64().filter(|count| *count > 0)?))
+}
+
 /// Whether a consumer or producer is connected, and is no bridge.
 fn is_application(bean: &Json) -> bool {
     let is_bridge = |id: &str| id.starts_with(CONNECTION_PREFIX);
@@ -225,6 +231,7 @@ fn read(all: &Json) -> Result<Survey, String> {
     survey.subscriptions =
         consumers.iter().copied().filter_map(subscription).collect::<Result<_, _>>()?;
     survey.subscriptions.sort_by(|a, b| (&a.client_id, &a.name).cmp(&(&b.client_id, &b.name)));
+    survey.left_by_moves = consumers.iter().copied().filter_map(left_by_move).collect();
     survey.topics = consumers.iter().copied().flat_map(topics).collect();
     survey.queue_consumers = consumers.iter().copied().filter_map(queue_consumer).collect();
     survey.connections =

@@ -48,6 +48,8 @@ pub(super) struct OldQueue {
 pub(super) struct Survey {
     pub(super) queues: BTreeMap<String, OldQueue>,
     pub(super) subscriptions: Vec<OldSubscription>,
+    /// The backlogs of the subscriptions of moves that are not connected, by client id.
+    pub(super) left_by_moves: BTreeMap<String, u64>,
     /// By the name of the move that they concern.
     pub(super) clients: HashMap<String, Vec<OldClient>>,
     /// Clients that have published to any exchange.

@@ -35,6 +35,13 @@ pub(super) async fn check(
             report.block(Check::Subscriptions, format!("{name} has {count}; move or delete it"));
         }
     }
+    for (client_id, messages) in &survey.left_by_moves {
+        let count = counted(*messages, "message");
+        let text = format!(
+            "the durable subscription of '{client_id}' has {count}; move its topic again, or delete it"
+        );
+        report.block(Check::Subscriptions, text);
+    }
     match survey.scheduled {
         Some(0) => {}
         Some(jobs) => {

@@ -1,0 +1,113 @@
+//! Durable subscriptions that their subscriber has replaced or deleted at this broker.
+//!
+//! In JMS, subscribing with another topic or selector starts a new subscription. The one at ActiveMQ
+//! must then no longer feed its queue. Its messages stay there, in case the change was a mistake.
+
+use std::collections::BTreeSet;
+
+use isthmus_api::migrations::OldSubscription;
+use isthmus_broker::Topology;
+use isthmus_contract::jms::{Destination, Kind, Subscription};
+use isthmus_model::CommandError;
+use isthmus_openwire::client::Consumer;
+
+use super::Move;
+use super::follow::topology;
+use super::subscribers::queues_of;
+use super::survey::Survey;
+use crate::context::Context;
+use crate::definition::{Definition, Input, JmsSource};
+
+fn is_same_selector(one: Option<&str>, other: Option<&str>) -> bool {
+    one.unwrap_or_default().trim() == other.unwrap_or_default().trim()
+}
+
+/// Whether `queue` holds a subscription with other topics or another selector.
+fn differs(topology: &Topology, vhost: &str, queue: &str, old: (&str, Option<&str>)) -> bool {
+    let found = topology.queue(vhost, queue).ok();
+    let found = found.and_then(|it| Subscription::from_arguments(&it.def.arguments));
+    let (Some(found), Ok(topics)) = (found, Destination::parse_list(old.0, Kind::Topic)) else {
+        return false;
+    };
+    found.topics != topics || !is_same_selector(found.selector.as_deref(), old.1)
+}
+
+/// Whether the subscription that a move reads with `from` was replaced in `queue`.
+pub(super) fn is_replaced(topology: &Topology, vhost: &str, from: &Consumer, queue: &str) -> bool {
+    differs(topology, vhost, queue, (&from.destination, from.selector.as_deref()))
+}
+
+/// The same for a subscription that ActiveMQ reports.
+pub(super) fn is_old_replaced(topology: &Topology, vhost: &str, old: &OldSubscription) -> bool {
+    queues_of(old)
+        .is_some_and(|[_, jms]| differs(topology, vhost, &jms, (&old.topic, Some(&old.selector))))
+}
+
+/// The subscriptions that a move reads, with their queues.
+fn subscriptions(definition: &Definition) -> impl Iterator<Item = (&Consumer, &str)> {
+    let all = match (&definition.migration, &definition.input) {
+        (Some(_), Input::OpenWire(_, JmsSource::Subscriptions { consumers, .. })) => &consumers[..],
+        _ => &[],
+    };
+    all.iter().filter_map(|(from, queue)| Some((from, queue.as_deref()?)))
+}
+
+fn has_ended(topology: &Topology, vhost: &str, from: &Consumer, queue: &str) -> bool {
+    topology.queue(vhost, queue).is_err() || is_replaced(topology, vhost, from, queue)
+}
+
+/// The queues that a move must not fill, because their subscriptions were replaced or deleted.
+pub(crate) async fn ended_queues(cx: &Context) -> Result<BTreeSet<String>, CommandError> {
+    if subscriptions(&cx.definition).next().is_none() {
+        return Ok(BTreeSet::new());
+    }
+    let topology = topology(&cx.shared).await?;
+    let ended = subscriptions(&cx.definition)
+        .filter(|(from, queue)| has_ended(&topology, &cx.vhost, from, queue));
+    Ok(ended.map(|(_, queue)| queue.to_owned()).collect())
+}
+
+pub(super) fn advice(name: &str) -> String {
+    format!(
+        "the durable subscription '{name}' was replaced or deleted here, so the one at ActiveMQ is \
+         not moved, and keeps collecting messages; delete it there"
+    )
+}
+
+impl Move {
+    /// Whether `old` exists at both brokers, but was created or changed after the move was defined.
+    pub(super) fn omits(&self, topology: &Topology, old: &OldSubscription) -> bool {
+        let Input::OpenWire(_, JmsSource::Subscriptions { client_id, consumers }) =
+            &self.forward.definition.input
+        else {
+            return false;
+        };
+        let is_read = |(from, _): &(Consumer, _)| {
+            from.subscription.as_deref() == Some(&*old.name)
+                && from.destination == old.topic
+                && is_same_selector(from.selector.as_deref(), Some(&old.selector))
+        };
+        let vhost = &self.forward.key.vhost;
+        *client_id == old.client_id
+            && !consumers.iter().any(is_read)
+            && queues_of(old).into_iter().flatten().any(|it| topology.queue(vhost, &it).is_ok())
+    }
+
+    /// The warnings for the subscriptions that it no longer reads, while ActiveMQ may have them.
+    pub(super) fn ended_warnings(
+        &self,
+        topology: &Topology,
+        survey: Option<&Survey>,
+    ) -> Vec<String> {
+        let client_id = self.name.strip_prefix(super::names::CLIENT).unwrap_or_default();
+        let remains = |name: &&str| {
+            let is_it = |old: &OldSubscription| old.client_id == client_id && old.name == *name;
+            survey.is_none_or(|it| it.subscriptions.iter().any(is_it))
+        };
+        subscriptions(&self.forward.definition)
+            .filter(|(from, queue)| has_ended(topology, &self.forward.key.vhost, from, queue))
+            .filter_map(|(from, _)| from.subscription.as_deref().filter(remains))
+            .map(|name| format!("{}: {}", self.name, advice(name)))
+            .collect()
+    }
+}
