@@ -55,8 +55,8 @@ impl Definitions {
     /// If it cannot be read or is not JSON, at the first start. A mistake in the file, or a file that has
     /// gone, must not keep a node with data from starting again.
     pub(crate) fn read(config: &Config) -> Result<Definitions, DefinitionsError> {
-        let mut files: Vec<File> =
-            config.start.iter().map(|start| File::planned(config, start)).collect();
+        let start = config.start.iter().filter(|start| start.objection.is_none());
+        let mut files: Vec<File> = start.map(|start| File::planned(config, start)).collect();
         let path = &config.definitions.file;
         if path.as_os_str().is_empty() {
             return Ok(Definitions(files));

@@ -169,6 +169,7 @@ def test_sighup_revokes_users_unless_settings_have_changed(tmp_path, ports):
         (source / "passwd").unlink()
         reload("cannot reload the source")
         assert users(broker) == {"kept", "new"}
+        eventually(lambda: reload_failures(broker), 30)
 
 
 def test_edits_of_a_mosquitto_bridge_keep_its_backlog_and_end_its_old_filters(tmp_path, ports):
@@ -229,6 +230,95 @@ def test_other_kinds_start_and_declare_only_their_queues_again(tmp_path, ports, 
         must(broker, "queues", "delete", "orders", "--yes")
         assert "definitions imported" not in broker.restart().log()
         eventually(lambda: "orders" in must(broker, "queues", "list"))
+
+
+AUTHORIZED = ACTIVEMQ.replace("</plugins>", """<authorizationPlugin><map><authorizationMap><authorizationEntries>
+    <authorizationEntry queue="orders" read="users" write="users" admin="users"/>
+  </authorizationEntries></authorizationMap></map></authorizationPlugin></plugins>""")
+SECURED_ARTEMIS = ARTEMIS.replace("<security-enabled>false</security-enabled>", """<security-settings>
+  <security-setting match="orders"><permission type="send" roles="users"/></security-setting></security-settings>""")
+RABBITMQ = {
+    "rabbitmq.conf": "listeners.tcp.default = 127.0.0.1:PORT\nload_definitions = shop.json\n",
+    "shop.json": json.dumps({
+        "vhosts": [{"name": "/"}], "users": [{"name": "app", "password": "secret", "tags": ""}],
+        "permissions": [{"user": "app", "vhost": "/", "configure": "^a", "write": "^a", "read": "^a"}],
+    }),
+}
+MOSQUITTO = {
+    "mosquitto.conf": "listener PORT 127.0.0.1\npassword_file passwd\nacl_file acl\n",
+    "passwd": mosquitto_passwords("app"), "acl": "user app\ntopic readwrite a/#\n",
+}
+ACCEPT = {"source.accept_manual_items": "true"}
+
+
+def access(broker):
+    exported = json.loads(must(broker, "definitions", "export"))
+    return [exported.get(section) for section in ("users", "permissions", "topic_permissions")]
+
+
+def reload_failures(broker):
+    findings = json.loads(on_node(broker, "status", "--json")[1])["findings"]
+    return [finding["reason"] for finding in findings if finding["kind"] == "reload_failed"]
+
+
+def sighup(broker):
+    before = broker.log().count("SIGHUP: ")
+    broker.process.send_signal(signal.SIGHUP)
+    eventually(lambda: broker.log().count("SIGHUP: ") > before, 30)
+
+
+@pytest.mark.parametrize(("files", "right", "wrong", "settings"), [
+    ({"activemq.xml": AUTHORIZED}, "authorizationPlugin", "authorisationPlugin", ACCEPT),
+    ({"activemq.xml": AUTHORIZED}, 'read="', 'raed="', ACCEPT),
+    ({"activemq.xml": AUTHORIZED}, "<authenticationUser ", "<authenticationUsr ", ACCEPT),
+    ({"broker.xml": SECURED_ARTEMIS, "artemis-users.properties": "app=secret", "artemis-roles.properties": "users=app"},
+     "<permission ", "<permision ", ACCEPT),
+    (MOSQUITTO, "app:$7$", "app $7$", ACCEPT),
+    (MOSQUITTO, "topic readwrite a/#", "topic deny ${UNSET}", ACCEPT),
+    (RABBITMQ, '"password"', '"pasword"', {}),
+], ids=["activemq-plugin", "activemq-entry", "activemq-user", "artemis", "mosquitto-user", "mosquitto-acl", "rabbitmq"])
+def test_a_typing_error_changes_no_access_and_is_reported(tmp_path, ports, files, right, wrong, settings):
+    def configure(text):
+        return write(tmp_path / "etc", {name: it.replace("PORT", str(ports[0])).replace(right, text) for name, it in files.items()})
+
+    with Planned(tmp_path / "data", configure(right), settings) as broker:
+        before = access(broker)
+        assert before[1]
+        configure(wrong)
+        for apply in sighup, Planned.restart:
+            apply(broker)
+            assert access(broker) == before
+            eventually(lambda: "new manual or unsupported items" in str(reload_failures(broker)), 30)
+        configure(right)
+        sighup(broker)
+        eventually(lambda: not reload_failures(broker), 30)
+
+
+def test_known_manual_items_stay_accepted_and_new_ones_can_be(tmp_path, ports):
+    def configure(lines, *names):
+        conf = f"{lines}\nlistener {ports[0]} 127.0.0.1\npassword_file passwd\nacl_file acl\n"
+        write(tmp_path / "etc", {"mosquitto.conf": conf, "passwd": mosquitto_passwords(*names), "acl": "pattern a/%u"})
+
+    configure("unheard_of 1", "kept", "lost")
+    with Planned(tmp_path / "data", tmp_path / "etc", ACCEPT) as broker:
+        configure("\nunheard_of 1", "kept")
+        sighup(broker)
+        assert users(broker) == {"kept"}
+        configure("unheard_of 1\nnever_seen 1", "kept", "new")
+        sighup(broker)
+        assert users(broker) == {"kept"}
+        (broker.data_dir / "SOURCE_ITEMS").unlink()
+        sighup(broker)
+        assert users(broker) == {"kept", "new"}
+
+        # The previous users may rely on the previous settings.
+        broker.stop()
+        conf = tmp_path / "etc/mosquitto.conf"
+        conf.write_text(conf.read_text().replace("acl_file", "acl_flie"))
+        with pytest.raises(DidNotStart, match="new manual or unsupported items.*SOURCE_ITEMS"):
+            broker.start()
+        conf.write_text(conf.read_text().replace("acl_flie", "acl_file"))
+        broker.start()
 
 
 class Image(Broker):

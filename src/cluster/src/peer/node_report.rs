@@ -16,6 +16,8 @@ pub struct NodeReport {
     pub expired_clients: Vec<String>,
     /// Why changed certificate files could not be loaded.
     pub reload_errors: Vec<String>,
+    /// Why the configuration of another broker, which it runs, could not be applied.
+    pub source_error: Option<String>,
     /// Open client connections, and their limit.
     pub connections: (u64, u64),
     /// Open file descriptors, and their limit.

@@ -73,6 +73,9 @@ pub struct Item {
     /// affects messages nor widens access.
     #[serde(skip)]
     pub is_advisory: bool,
+    /// Whether it is imported without a field that the plan does not know, such as a misspelt password.
+    #[serde(skip)]
+    pub has_unknown_fields: bool,
     /// What [`Plan::withhold_wider_access`] removes.
     #[serde(skip)]
     pub(crate) withheld: Option<Withheld>,
@@ -145,6 +148,7 @@ impl Plan {
             vendor_default: false,
             wider_access: None,
             is_advisory: false,
+            has_unknown_fields: false,
             withheld: None,
         })
     }

@@ -276,7 +276,11 @@ impl Reloaded<'_> {
             }
             if let Some(running) = &self.config.start {
                 let source = running.record.path.display();
-                match self.reload_source(running).await {
+                let reloaded = self.reload_source(running).await;
+                if !self.peers.is_some_and(Peers::is_replica) {
+                    self.api.set_source_error(reloaded.as_ref().err().map(String::as_str));
+                }
+                match reloaded {
                     Ok(()) => tracing::info!(%source, "SIGHUP: reloaded the source configuration"),
                     Err(error) => tracing::error!(
                         %source,
@@ -307,10 +311,13 @@ impl Reloaded<'_> {
         let definitions = Definitions::reloaded(self.config, &start);
         let leads = *self.broker.leads().borrow();
         if leads {
-            definitions.import(self.api).await.map_err(|error| error.to_string())
+            definitions.import(self.api).await.map_err(|error| error.to_string())?;
         } else {
-            definitions.send_once(self.clients).await.map_err(|error| error.to_string())
+            definitions.send_once(self.clients).await.map_err(|error| error.to_string())?;
         }
+        let data_dir = self.config.data_dir().to_owned();
+        let remember = move || source::remember_items(Some(&start), &data_dir);
+        tokio::task::spawn_blocking(remember).await.map_err(|error| error.to_string())
     }
 
     /// Reloads certificates whenever their files change.

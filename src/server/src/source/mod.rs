@@ -1,6 +1,7 @@
 //! Starting from another broker's configuration (ADR 53). It is planned in memory at every start: its
 //! settings become a layer of the configuration, and its definitions are imported like a file.
 
+mod accepted;
 mod choice;
 mod record;
 
@@ -15,6 +16,7 @@ use isthmus_migrate::{
     self as migrate, Files, Item, Kind, LiveDisk, LocalDisk, Outcome, Plan, rabbitmq,
 };
 
+use self::accepted::Accepted;
 pub(crate) use self::record::FILE as RECORD_FILE;
 use self::record::Record;
 use crate::config::image::SUBDIRECTORY;
@@ -39,6 +41,9 @@ pub(crate) struct Start {
     pub(crate) default_user: Option<migrate::DefaultUser>,
     /// What differs from the source and needs attention.
     open_items: Vec<Item>,
+    accepted: Accepted,
+    /// Why the definitions must not be imported.
+    pub(crate) objection: Option<String>,
 }
 
 impl fmt::Debug for Start {
@@ -80,6 +85,8 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
         plan.set("definitions.start_bridges", true);
     }
     let settings = plan.settings.to_string();
+    let accepted = Accepted::of(&plan.items, &settings, own.source.accept_manual_items);
+    let objection = check_new_items(&plan, &accepted, own.data_dir()).map_err(refused)?;
     let layer = Some((record.path.clone(), settings.clone()));
     let config = Config::load_whole(&Sources { plan: layer, ..sources.clone() })?;
     let is_mirrored = plan.kind.is_some_and(Kind::mirrors_files);
@@ -96,6 +103,8 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
         role: if is_mirrored { FileRole::MirroredSource } else { FileRole::Source },
         default_user,
         open_items: plan.items,
+        accepted,
+        objection,
     };
     Ok(Config { start: Some(start), ..config })
 }
@@ -103,16 +112,17 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
 /// Plans the source of a running broker again.
 ///
 /// # Errors
-/// If it could not start from it, or if its settings have changed: new users and permissions may
-/// rely on new restrictions of the listeners.
+/// If it could not start from it, if it has new manual items, or if its settings have changed: new
+/// users and permissions may rely on new restrictions of the listeners.
 pub(crate) fn reload(running: &Start, sources: &Sources) -> Result<Start, String> {
     let config = load(sources).map_err(|problems| {
         problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     })?;
     let start = config.start.filter(|new| new.record == running.record);
-    start
+    let start = start
         .filter(|new| new.settings == running.settings)
-        .ok_or_else(|| "its listeners or other settings have changed, which needs a restart".into())
+        .ok_or("its listeners or other settings have changed, which needs a restart")?;
+    start.objection.clone().map_or(Ok(start), Err)
 }
 
 /// RabbitMQ's `enabled_plugins` in the image, if the next start follows a change of it.
@@ -159,17 +169,37 @@ fn plan(
     Ok(plan)
 }
 
+/// The first few `items`, if there are any.
+fn named(items: impl Iterator<Item = String>) -> Option<String> {
+    let all = Vec::from_iter(items.take(NAMED_MAX + 1));
+    let more = if all.len() > NAMED_MAX { " and more" } else { "" };
+    (!all.is_empty()).then(|| all[..all.len().min(NAMED_MAX)].join(", ") + more)
+}
+
+/// Returns why the previous definitions must stay, if the plan has items that were not accepted.
+///
+/// # Errors
+/// If the settings have changed too: the previous definitions may rely on the previous ones.
+fn check_new_items(plan: &Plan, now: &Accepted, data_dir: &Path) -> Result<Option<String>, String> {
+    let Some(last) = now.previous(data_dir).filter(|_| has_started(data_dir)) else {
+        return Ok(None);
+    };
+    let new = plan.items.iter().filter(|item| now.adds(&last, item));
+    let Some(items) = named(new.map(|it| format!("{:?} ({})", it.subject, it.origin))) else {
+        return Ok(None);
+    };
+    let why = format!(
+        "the source has new manual or unsupported items: {items}. `isthmus migrate plan` explains \
+         them. Fix them, or delete {} to accept them",
+        data_dir.join(accepted::FILE).display()
+    );
+    if now.has_settings_of(&last) { Ok(Some(why)) } else { Err(why) }
+}
+
 /// Refuses a plan that would allow more than the source, or handle messages differently.
 fn check(plan: &Plan, record: &Record, config: &Config) -> Result<(), String> {
     let subjects = |is_it: &dyn Fn(&Item) -> bool| {
-        let all: Vec<String> = plan
-            .items
-            .iter()
-            .filter(|it| is_it(it))
-            .map(|it| format!("{:?}", it.subject))
-            .collect();
-        let more = if all.len() > NAMED_MAX { " and more" } else { "" };
-        (!all.is_empty()).then(|| all[..all.len().min(NAMED_MAX)].join(", ") + more)
+        named(plan.items.iter().filter(|it| is_it(it)).map(|it| format!("{:?}", it.subject)))
     };
     let wider = subjects(&|item| item.widens_access() && !config.source.accept_wider_access);
     let manual =
@@ -200,9 +230,12 @@ fn check(plan: &Plan, record: &Record, config: &Config) -> Result<(), String> {
 
 /// Logs what an operator must know about the source, and about one that is not used.
 pub(crate) fn log(config: &Config, sources: &Sources) {
-    if let Some(Start { record, open_items, .. }) = &config.start {
+    if let Some(Start { record, open_items, objection, .. }) = &config.start {
         let source = record.path.display();
         tracing::info!(%source, "starting from another broker's configuration; to list all differences, run `isthmus migrate plan` on it");
+        if let Some(error) = objection {
+            tracing::error!(%source, error, "definitions not imported; starting with the existing ones");
+        }
         // The variable has settled this one.
         let is_settled =
             |item: &&Item| config.auth.remote_guest && item.subject == rabbitmq::REMOTE_GUEST;
@@ -257,5 +290,19 @@ fn log_rabbitmq_data(config: &Config, sources: &Sources) {
 /// # Errors
 /// If it cannot be written.
 pub(crate) fn remember(config: &Config) -> io::Result<()> {
+    if config.start.as_ref().is_none_or(|start| start.objection.is_none()) {
+        remember_items(config.start.as_ref(), config.data_dir());
+    }
     Record::store(config.start.as_ref().map(|start| &start.record), config.data_dir())
+}
+
+/// Records the open items of a plan that is applied. A failure must not prevent a start on a full disk.
+pub(crate) fn remember_items(start: Option<&Start>, data_dir: &Path) {
+    if let Err(error) = Accepted::store(start.map(|it| &it.accepted), data_dir) {
+        tracing::warn!(
+            %error,
+            "cannot record the source's manual items, so new ones may be accepted unnoticed; check \
+             that the data directory has free space"
+        );
+    }
 }

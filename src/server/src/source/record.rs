@@ -35,19 +35,23 @@ impl Record {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Replaces or removes the file, unless it is up to date: a node must start on a full disk.
     pub(super) fn store(record: Option<&Record>, data_dir: &Path) -> io::Result<()> {
-        let (path, content) = (data_dir.join(FILE), record.map(Record::to_bytes));
-        match content {
-            _ if fs::read(&path).ok() == content => return Ok(()),
-            None => fs::remove_file(&path)?,
-            Some(content) => {
-                let mut file = tempfile::Builder::new().suffix(".tmp").tempfile_in(data_dir)?;
-                file.write_all(&content)?;
-                file.as_file().sync_all()?;
-                file.persist(&path)?;
-            }
-        }
-        File::open(data_dir)?.sync_all()
+        replace(data_dir, FILE, record.map(Record::to_bytes))
     }
+}
+
+/// Replaces or removes a file, unless it is up to date: a node must start on a full disk.
+pub(super) fn replace(data_dir: &Path, name: &str, content: Option<Vec<u8>>) -> io::Result<()> {
+    let path = data_dir.join(name);
+    match content {
+        _ if fs::read(&path).ok() == content => return Ok(()),
+        None => fs::remove_file(&path)?,
+        Some(content) => {
+            let mut file = tempfile::Builder::new().suffix(".tmp").tempfile_in(data_dir)?;
+            file.write_all(&content)?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+        }
+    }
+    File::open(data_dir)?.sync_all()
 }

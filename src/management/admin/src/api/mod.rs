@@ -124,6 +124,7 @@ pub struct Shared {
     pub(crate) importing_file: Mutex<()>,
     /// A mounted volume that the container's data is not on.
     pub(crate) unused_volume: OnceLock<std::path::PathBuf>,
+    pub(crate) source_error: parking_lot::Mutex<Option<String>>,
     /// Set in test mode: the user of AWS requests that are not verified.
     pub(crate) test_mode_user: OnceLock<String>,
     /// The files that every backup gets, with their content.
@@ -185,6 +186,7 @@ impl Api {
             importing: Arc::default(),
             importing_file: Mutex::default(),
             unused_volume: OnceLock::new(),
+            source_error: parking_lot::Mutex::default(),
             test_mode_user: OnceLock::new(),
             backup_extras: parking_lot::Mutex::default(),
             matching: Arc::default(),

@@ -51,6 +51,7 @@ pub(super) fn plan(
         item.vendor_default = object.vendor_default && outcome <= Changed;
         item.is_advisory = !object.is_dropped
             && object.notes[object.unknown_fields..].iter().all(|(outcome, _)| *outcome < Manual);
+        item.has_unknown_fields = !object.is_dropped && object.unknown_fields > 0;
         if !object.is_dropped {
             plan.define(object.section, object.value);
         }

@@ -24,10 +24,19 @@ const RENEW_WITHIN_S: u64 = 14 * DAY_S;
 /// Keeps reports small if a provider has very many keys.
 const SIGNING_KEYS_MAX: usize = 100;
 
+/// Keeps reports small, whatever a source's files contain.
+const SOURCE_ERROR_CHARS_MAX: usize = 1000;
+
 /// How long a panic is reported.
 const PANIC_SHOWN: Duration = Duration::from_secs(600);
 
 impl Api {
+    /// Sets or clears the reason why the source's definitions are not in effect.
+    pub fn set_source_error(&self, error: Option<&str>) {
+        *self.source_error.lock() =
+            error.map(|error| error.chars().take(SOURCE_ERROR_CHARS_MAX).collect());
+    }
+
     /// Builds this node's report, and offers it to the other members.
     pub(crate) async fn refresh_node_report(&self) -> Result<NodeReport, ApiError> {
         let metrics = self.metrics.get().cloned();
@@ -43,6 +52,7 @@ impl Api {
             version: self.status.version().to_owned(),
             files: usage.open_fds.zip(usage.max_fds),
             is_key_ring_locked: self.key_ring().state() == RingState::Locked,
+            source_error: self.source_error.lock().clone(),
             ..report.unwrap_or_default()
         };
         if let Some(verifier) = verifier {
@@ -100,6 +110,7 @@ fn of_node(report: &NodeReport, refuses_cas: bool) -> Vec<Finding> {
     let mut found = Vec::from_iter(expiries);
     found.extend(certificate_findings::lockouts(&report.expired_clients));
     found.extend(report.reload_errors.iter().map(|error| reload(error)));
+    found.extend(report.source_error.as_deref().map(source));
     found.extend(connections(report.connections));
     found.extend(
         report
@@ -201,6 +212,16 @@ fn repair_space(needed: u64, free: u64) -> Option<Finding> {
         "Enlarge the disk or reduce the backlog. Otherwise, a damaged node must rejoin empty.",
     );
     (needed > free).then(|| finding.after(GRACE))
+}
+
+fn source(error: &str) -> Finding {
+    Finding::new(
+        Kind::ReloadFailed,
+        About::Node(None),
+        "The source configuration could not be applied",
+        format!("The previous users, permissions and other definitions still apply: {error}"),
+        "Fix the files and send SIGHUP, or restart the node if settings have changed.",
+    )
 }
 
 fn reload(error: &str) -> Finding {
