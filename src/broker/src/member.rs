@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_cluster::member::{
-    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, Point, Role, RoleState,
-    StateMachine,
+    ChangeError, ClusterStatus, Committed, Content, Drain, Member, MemberId, MemberOptions, Point,
+    Role, RoleState, StateMachine,
 };
 use isthmus_cluster::peer::{Network, Problem};
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
@@ -77,6 +77,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// How much longer a transfer waits for an election on slow disks.
 const SLOW_ELECTION: Duration = Duration::from_secs(10);
+
+/// How long a drain waits for its committed state to be published.
+const DRAIN_PUBLISHED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The longest time between health reports, on which readiness depends.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
@@ -287,6 +290,23 @@ impl Membership {
             Some((leader, _)) => Err(HandOverError::Another(leader)),
             None => Err(HandOverError::Refused),
         }
+    }
+
+    /// Drains the cluster for a switchover. The barrier first stores the transient messages, so that
+    /// the replicas get them.
+    ///
+    /// # Errors
+    /// If the barrier fails; the inner one, if consensus refuses. The cluster then serves clients.
+    pub async fn drain(&self) -> Result<Result<(), ChangeError>, HandOverError> {
+        let _closed = self.barrier.close(false).await?;
+        let requested = self.member.set_drain(Drain::Requested).await;
+        if requested.is_ok() {
+            // Otherwise a new term could begin, and accept transient messages.
+            let mut role_state = self.member.role_state();
+            let published = role_state.wait_for(|state| state.drain != Drain::Off);
+            tokio::time::timeout(DRAIN_PUBLISHED_WITHIN, published).await.ok();
+        }
+        Ok(requested)
     }
 
     /// Whom to hand over to, once it lacks no more than what is on its way: consensus gives one

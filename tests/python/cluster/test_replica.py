@@ -66,7 +66,23 @@ def metric(node, name):
 
 def switch(primary, replica):
     assert f"node {replica.number}" in succeeds(primary, "drain")
-    assert "no confirmed message is missing" in succeeds(replica, "promote", "--yes")
+    assert "no confirmed persistent message is missing" in succeeds(replica, "promote", "--yes")
+
+
+def test_a_switchover_keeps_transient_messages_and_names_what_is_lost(tmp_path):
+    sent = [b"%d" % number for number in range(50)]
+    with Cluster(tmp_path, size=1) as cluster, replica_of(cluster) as replica:
+        primary = cluster.nodes[1]
+        wait_caught_up(primary, replica.start())
+        channel = pika.BlockingConnection(pika.ConnectionParameters(*primary.amqp)).channel()
+        channel.queue_declare("kept", durable=True)
+        channel.confirm_delivery()
+        for body in sent:
+            channel.basic_publish("", "kept", body)
+        assert channel.basic_get("kept")[2] == sent[0]
+        said = [succeeds(primary, "drain"), succeeds(replica, "promote", "--yes")]
+        assert take_all(replica) == sent
+        assert all("non-durable queues" in text for text in said)
 
 
 def test_two_machines_switch_over_and_back(tmp_path):

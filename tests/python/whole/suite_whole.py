@@ -108,7 +108,7 @@ def switch_to_replica(deployment, workload):
     replica = deployment.replica
     workload.wait_for_progress(WITHIN_S)
     succeeds(deployment.cluster.leader(), "drain")
-    assert "no confirmed message is missing" in succeeds(replica, "promote", "--yes")
+    assert "no confirmed persistent message is missing" in succeeds(replica, "promote", "--yes")
     wait_serving(replica)
     deployment.cluster.kill(*deployment.cluster.nodes)
     deployment.endpoint.point_to(replica)

@@ -310,7 +310,12 @@ async fn drain(
         }
         tracing::warn!(address = %peer.address, "an operator is draining the cluster: clients are refused until `isthmus cluster resume`");
         operations.api.flush_audit_log().await;
-        membership.member().set_drain(Drain::Requested).await?;
+        let operations = Arc::clone(&operations);
+        // In its own task: a client that disconnects must not end the term for nothing.
+        let draining = isthmus_tasks::reported("api-request", async move {
+            Ok::<(), Refusal>(operations.membership()?.drain().await??)
+        });
+        draining.spawn().await.unwrap_or(Err(Refusal::NobodyLeads))?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -16,6 +16,10 @@ const SERVING_WITHIN: Duration = Duration::from_secs(600);
 
 const PAUSED: &str = "bridges and outgoing deliveries are paused until `isthmus resume-outgoing`";
 
+const NOT_REPLICATED: &str = "messages that stay in memory are lost, as in a rolling restart: those \
+    in non-durable queues, MQTT's QoS 0 messages, and transient messages with the policy \
+    transient-messages=memory or without the flag transient-storage";
+
 impl Node<'_> {
     /// Stops all clients, and waits until the running replicas have everything.
     pub(super) fn drain(&self, timeout: Duration) -> Result<(), ClusterCliError> {
@@ -24,6 +28,7 @@ impl Node<'_> {
             "clients are stopped; waiting up to {} s for the replicas",
             timeout.as_secs()
         ));
+        say(NOT_REPLICATED);
         let ready = wait(timeout, || caught_up(&self.view("/leader")?));
         let ready = ready.ok_or(ClusterCliError::Unfinished(
             "the cluster is being drained, but a replica is still behind: run this command again, \
@@ -62,7 +67,7 @@ impl Node<'_> {
         say(&format!("promoted: this node leads the new cluster {cluster} and serves clients"));
         say(match drained {
             OldSiteDrained::Confirmed => {
-                "the old cluster is drained, so no confirmed message is missing"
+                "the old cluster is drained, so no confirmed persistent message is missing"
             }
             OldSiteDrained::Unconfirmed => {
                 "the old cluster was drained when this replica last heard from it: if it was \
@@ -71,6 +76,10 @@ impl Node<'_> {
             OldSiteDrained::No => {
                 "the old cluster was not drained: changes within the replica's lag are missing"
             }
+        });
+        say(match drained {
+            OldSiteDrained::No => "transient messages that were only in memory are lost",
+            _ => NOT_REPLICATED,
         });
         say(match fences {
             true => "the old cluster is fenced as soon as it reaches this node",
