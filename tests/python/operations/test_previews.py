@@ -127,6 +127,53 @@ def test_a_preview_counts_dead_letters_without_room(
     eventually(lambda: [ready(cli, f"{name}-{end}") for end in ("a", "b", "dead")] == left)
 
 
+@pytest.mark.parametrize(
+    ("limit", "reasons"),
+    [
+        ("message-ttl=600000", ["expired", "rejected"]),
+        ("max-length=10", ["maxlen", "rejected"]),
+        ("delivery-limit=2", ["delivery_limit", "rejected"]),
+        ("max-length=10 overflow=reject-publish", ["rejected"]),
+    ],
+)
+def test_a_preview_reports_lost_dead_lettering(isthmus, cli, name, limit, reasons) -> None:
+    def preview(command: str) -> tuple[int, list[str]]:
+        effects = cli.json(f"policies {command} --dry-run")
+        (queue,) = effects.get("effects", effects)["queues"]
+        return queue["at_risk"], queue["stops_dead_lettering"]
+
+    def create(policy: str, keys: str) -> str:
+        return f"create {policy} ^{name}$ {limit} {keys} --apply-to classic_queues"
+
+    fill(isthmus, f"{name}-work", 0)
+    cli("policies " + create(name, f"dead-letter-exchange= dead-letter-routing-key={name}-work"))
+    fill(isthmus, name, 5)
+    lost = (5 if len(reasons) > 1 else 0, reasons)
+    assert preview(create(f"{name}-2 --priority 1", "")) == lost
+    assert preview(f"update {name} dead-letter-routing-key=misspelt") == lost
+    assert preview(f"update {name} dead-letter-exchange=misspelt") == lost
+    assert preview(create(f"{name}-2 --priority 1", f"dead-letter-queue={name}-dead")) == (0, [])
+    assert preview(f"update {name} consumer-timeout=600000") == (0, [])
+
+
+@pytest.mark.parametrize("count", [0, 5])
+def test_a_retry_queue_does_not_lose_its_target_unnoticed(isthmus, cli, name, tmp_path, count) -> None:
+    api(isthmus, "PUT", f"queues/%2F/{name}", {"durable": True, "arguments": {"x-message-ttl": 600_000}})
+    with connect(isthmus) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for _ in range(count):
+            channel.basic_publish("", name, b"later")
+    cli(f"policies create {name} ^{name}$ dead-letter-queue={name}-work")
+    file = tmp_path / "file.json"
+    for definition in {"max-length": 100}, {"dead-letter-queue": f"{name}-work", "dead-letter-expired": False}:
+        file.write_text(json.dumps({"policies": [{"vhost": "/", "name": name, "pattern": f"^{name}$", "definition": definition}]}))
+        effects = cli.json(f"definitions import {file} --dry-run")["effects"]
+        assert (effects["at_risk"], effects["stop_dead_lettering"]) == (count, 1)
+    code, screen = cli.on_terminal(f"policies delete {name}", "n")
+    assert code == 1 and "(expired, rejected)" in screen and "stop dead-lettering in 1 queue" in screen
+
+
 def test_a_redrive_to_a_deleted_queue_promises_nothing(isthmus, cli, name) -> None:
     fill(isthmus, name, 6)
     cli(f"policies create {name} ^{name}$ max-length=1 dead-letter-queue={name}-dead")

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{Destination, Overflow, QueueId, QueueOptions, Table};
+use isthmus_model::{DeathReason, Destination, Overflow, QueueId, QueueOptions, Table};
 
 use super::Dispatcher;
 use super::queues::Queue;
@@ -27,6 +27,8 @@ pub struct PolicyImpact {
     /// The most further messages that are lost: to a TTL, retention, a last-value key or the queue's
     /// expiry, to the length limits once they are ready, or as dead letters that match no binding.
     pub at_risk: u64,
+    /// The reasons for which messages are dead-lettered now, and may be deleted afterwards.
+    pub stops_dead_lettering: Vec<DeathReason>,
 }
 
 /// What a queue can take before it reaches a length limit.
@@ -141,26 +143,69 @@ impl Dispatcher {
             Some(_) => hidden,
             None => excess((rest + hidden, 0), length_max, None),
         };
-        let named = new.definition().and_then(|it| it.dead_letter_queue.as_ref());
+        let stops_dead_lettering = self.lost_dead_lettering(queue, (old, &before), (new, &after));
+        // Only consumers decide about rejections. The other reasons can affect every message.
+        let (at_risk, later) =
+            match stops_dead_lettering.iter().any(|reason| *reason != DeathReason::Rejected) {
+                true => (rest + hidden, 0),
+                false => (at_risk, later),
+            };
+        let impact = PolicyImpact { stops_dead_lettering, ..PolicyImpact::default() };
+        let named = queue.dead_letter_template_in(new, DeathReason::MaxLength);
         let (mut targets, is_certain) = self.dead_letter_route(queue, &after);
         if targets.is_empty() || !is_certain {
             targets.extend(named.map(|template| Arc::<str>::from(template.fill(&queue.def))));
         }
         if !is_certain && named.is_none() {
-            return PolicyImpact {
-                at_risk: at_risk + later + over_limit,
-                ..PolicyImpact::default()
-            };
+            return PolicyImpact { at_risk: at_risk + later + over_limit, ..impact };
         }
         if targets.is_empty() {
-            return PolicyImpact {
-                over_limit,
-                at_risk: at_risk + later,
-                ..PolicyImpact::default()
-            };
+            return PolicyImpact { over_limit, at_risk: at_risk + later, ..impact };
         }
         let message_bytes = bytes.div_ceil(messages.max(1));
-        PolicyImpact { over_limit, targets, dead_lettered_later: later, message_bytes, at_risk }
+        PolicyImpact {
+            over_limit,
+            targets,
+            dead_lettered_later: later,
+            message_bytes,
+            at_risk,
+            ..impact
+        }
+    }
+
+    /// The reasons whose dead-letter target is removed, or replaced by one that may not keep messages.
+    fn lost_dead_lettering(
+        &self,
+        queue: &Queue,
+        old: (&Effective, &QueueOptions),
+        new: (&Effective, &QueueOptions),
+    ) -> Vec<DeathReason> {
+        let after = new.1;
+        let has_limit = after.overflow == Overflow::DropHead
+            && (after.length_max.is_some() || after.bytes_max.is_some());
+        let possible = [
+            (DeathReason::Expired, after.message_ttl_ms.is_some() || queue.can_expire),
+            (DeathReason::MaxLength, has_limit),
+            (DeathReason::DeliveryLimit, after.delivery_limit.is_some()),
+            (DeathReason::Rejected, true),
+        ];
+        let is_lost = |reason: DeathReason| {
+            let [was, is] = [old, new].map(|(policies, options)| {
+                let key = &options.dead_letter_routing_key;
+                let exchange = options.dead_letter_exchange.as_ref().map(|name| (name, key));
+                // A named queue is created on demand, so only what it accepts matters.
+                let named = queue.dead_letter_template_in(policies, reason);
+                let takes_all = policies.definition().is_some_and(|it| !it.discards_non_persistent);
+                (exchange, named.map(|_| takes_all))
+            });
+            let is_kept = is.1 >= was.1 && (is.0 == was.0 || was.0.is_none());
+            !is_kept && is.1 != Some(true) && {
+                let (targets, is_certain) = self.dead_letter_route(queue, after);
+                targets.is_empty() || !is_certain
+            }
+        };
+        let possible = possible.into_iter().filter_map(|(reason, is)| is.then_some(reason));
+        possible.filter(|reason| is_lost(*reason)).collect()
     }
 
     /// The other queues that the dead-letter exchange routes to, and whether that holds for every

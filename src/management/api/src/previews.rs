@@ -18,6 +18,8 @@ pub struct PolicyEffects {
     pub discarded: u64,
     /// The sum of all queues' `at_risk`.
     pub at_risk: u64,
+    /// The number of queues that have `stops_dead_lettering`.
+    pub stop_dead_lettering: u64,
     /// The first 100 of both kinds, those that lose most first.
     pub queues: Vec<QueueEffect>,
 }
@@ -38,6 +40,9 @@ pub struct QueueEffect {
     pub dead_lettered: u64,
     /// The most further messages that can be lost, for example to a TTL or a full dead-letter queue.
     pub at_risk: u64,
+    /// The reasons for which messages are dead-lettered now, and may be deleted afterwards: `expired`,
+    /// `maxlen`, `delivery_limit` or `rejected`.
+    pub stops_dead_lettering: Vec<String>,
 }
 
 /// A field that changes. Secrets, and settings that may contain one, have no values.

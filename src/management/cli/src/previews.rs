@@ -35,6 +35,10 @@ fn describe(queue: &QueueEffect) -> String {
         Vec::from_iter(queue.skipped_because.iter().map(|why| format!("skipped: {why}")));
     parts.extend(queue.replaced_policy.iter().map(|name| format!("loses policy '{name}'")));
     parts.extend(queue.keys.iter().map(ValueChange::describe));
+    if !queue.stops_dead_lettering.is_empty() {
+        let reasons = queue.stops_dead_lettering.join(", ");
+        parts.push(format!("may delete messages instead of dead-lettering them ({reasons})"));
+    }
     for (count, before, after) in [
         (queue.discarded, "", "would be deleted"),
         (queue.dead_lettered, "", "would be dead-lettered"),
@@ -49,6 +53,7 @@ impl Summary {
     pub(crate) fn of(effects: &PolicyEffects) -> Summary {
         let is_surprising = |it: &&QueueEffect| {
             it.discarded + it.dead_lettered + it.at_risk > 0
+                || !it.stops_dead_lettering.is_empty()
                 || it.replaced_policy.is_some()
                 || it.skipped_because.is_some()
         };
@@ -72,6 +77,10 @@ impl Summary {
             (count, more) => {
                 summary.harms.push(format!("delete up to {}", counted(count + more, "message")));
             }
+        }
+        if effects.stop_dead_lettering > 0 {
+            let queues = counted(effects.stop_dead_lettering, "queue");
+            summary.harms.push(format!("stop dead-lettering in {queues}"));
         }
         summary
     }

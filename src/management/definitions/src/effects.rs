@@ -147,6 +147,8 @@ type Rooms = BTreeMap<(String, Arc<str>), Room>;
 fn with_impact(mut effect: QueueEffect, impact: &PolicyImpact, rooms: &mut Rooms) -> QueueEffect {
     let over_limit = if effect.keys.is_empty() { 0 } else { impact.over_limit };
     effect.at_risk = impact.at_risk;
+    effect.stops_dead_lettering =
+        impact.stops_dead_lettering.iter().map(|reason| reason.name().to_owned()).collect();
     if impact.targets.is_empty() {
         return QueueEffect { discarded: over_limit, ..effect };
     }
@@ -245,10 +247,12 @@ fn summed(mut queues: Vec<QueueEffect>) -> PolicyEffects {
         effects.skipped += u64::from(queue.skipped_because.is_some());
         effects.discarded += queue.discarded;
         effects.at_risk += queue.at_risk;
+        effects.stop_dead_lettering += u64::from(!queue.stops_dead_lettering.is_empty());
     }
     let rank = |it: &QueueEffect| {
         let is_surprising = it.replaced_policy.is_some() || it.skipped_because.is_some();
-        Reverse((it.discarded, it.at_risk, it.dead_lettered, is_surprising))
+        let stopped = it.stops_dead_lettering.len();
+        Reverse((it.discarded, it.at_risk, stopped, it.dead_lettered, is_surprising))
     };
     queues.sort_unstable_by(|a, b| (rank(a), &a.vhost, &a.name).cmp(&(rank(b), &b.vhost, &b.name)));
     queues.truncate(LISTED_MAX);

@@ -167,8 +167,8 @@ async fn why_harmful(
     }
     let effects = target.policy_effects(vec![(key.clone(), Some(Arc::clone(value)))]).await?;
     let action = "create it again from `isthmus audit-log show`, and review its preview";
-    let why = (LeftOutCode::Limit, "it would delete messages that are queued now", action);
-    Ok((effects.discarded + effects.at_risk > 0).then_some(why))
+    let why = (LeftOutCode::Limit, "it would delete messages, or stop dead-lettering them", action);
+    Ok((effects.discarded + effects.at_risk + effects.stop_dead_lettering > 0).then_some(why))
 }
 
 /// Why an access key would not work any more, if so: the key ring may have got other keys since.

@@ -10,13 +10,17 @@ use super::{Cause, DeadLetters};
 use crate::MessageRun;
 use crate::dispatcher::queues::Queue;
 use crate::dispatcher::turn::Turn;
-use crate::policy::{Definition, NameTemplate, is_valid_target};
+use crate::policy::{Definition, Effective, NameTemplate, is_valid_target};
 
 impl Queue {
     /// Its policy's definition. Exclusive queues have generated names, and each would leave a
     /// dead-letter queue behind.
     fn dead_letter_policy(&self) -> Option<&Definition> {
-        let definition = self.policies().definition()?;
+        self.dead_letter_policy_in(self.policies())
+    }
+
+    fn dead_letter_policy_in<'p>(&self, policies: &'p Effective) -> Option<&'p Definition> {
+        let definition = policies.definition()?;
         (!matches!(self.def.lifetime, Lifetime::Exclusive(_))).then_some(definition)
     }
 
@@ -51,8 +55,17 @@ impl Queue {
 
     /// The name of the queue for messages that leave for this cause.
     fn dead_letter_template(&self, cause: Cause) -> Option<&NameTemplate> {
-        let policy = self.dead_letter_policy()?;
-        match cause.reason() {
+        self.dead_letter_template_in(self.policies(), cause.reason())
+    }
+
+    /// The same if the queue had these policies.
+    pub(crate) fn dead_letter_template_in<'p>(
+        &self,
+        policies: &'p Effective,
+        reason: DeathReason,
+    ) -> Option<&'p NameTemplate> {
+        let policy = self.dead_letter_policy_in(policies)?;
+        match reason {
             DeathReason::Expired if policy.discards_expired => None,
             DeathReason::Expired if policy.expiry_queue.is_some() => policy.expiry_queue.as_ref(),
             _ => policy.dead_letter_queue.as_ref(),

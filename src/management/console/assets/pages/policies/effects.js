@@ -17,11 +17,18 @@ export function describeChange({ field, old, new: now }) {
 /** The messages that would be lost, as a sentence. @param {Api.PolicyEffects | null | undefined} effects */
 export function lossOf(effects) {
   const total = effects ? effects.discarded + effects.at_risk : 0
-  return total > 0 ? `This deletes ${effects?.at_risk ? 'up to ' : ''}${counted(total, 'message')}.` : null
+  const harms = [
+    total > 0 && `deletes ${effects?.at_risk ? 'up to ' : ''}${counted(total, 'message')}`,
+    effects?.stop_dead_lettering && `stops dead-lettering in ${counted(effects.stop_dead_lettering, 'queue')}`,
+  ].filter(Boolean)
+  return harms.length > 0 ? `This ${harms.join(' and ')}.` : null
 }
 
 /** @param {Api.QueueEffect} queue */
-const surprisesOf = ({ replaced_policy: replaced, keys, skipped_because: why, discarded, dead_lettered: moved, at_risk: risk }) => [
+const surprisesOf = ({
+  replaced_policy: replaced, keys, skipped_because: why, discarded, dead_lettered: moved, at_risk: risk, stops_dead_lettering: reasons,
+}) => [
+  reasons.length > 0 && `may delete messages instead of dead-lettering them (${reasons.join(', ')})`,
   discarded > 0 && `${counted(discarded, 'message')} would be deleted`,
   moved > 0 && `${counted(moved, 'message')} would be dead-lettered`,
   risk > 0 && `up to ${counted(risk, 'message')} could be deleted`,
