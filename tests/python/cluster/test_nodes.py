@@ -8,6 +8,7 @@ import pytest
 from broker import binary
 from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
+from node_cli import on_node
 from test_management import ask
 from test_tools_rabbitmqadmin import check
 
@@ -26,6 +27,7 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         eventually(figures)
         eventually(lambda: "node_short" in [
             finding["kind"] for finding in ask(leader, "GET", "findings").json["findings"]])
+        assert re.search(r"^alarms +disk on this node$", on_node(cluster.nodes[3], "status")[1], re.MULTILINE)
         cluster.nodes[2].kill()
         nodes = ask(leader, "GET", "nodes").json
         check(nodes, "nodes")

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use isthmus_api::bridges::{BridgeState, BridgeStatus};
 use isthmus_api::field;
-use isthmus_api::health::{Finding, FindingList, FindingSeverity, HealthReport};
+use isthmus_api::health::{Finding, FindingList, FindingSeverity, HealthReport, NodeRole};
 use isthmus_api::nodes::NodeDetails;
 use isthmus_api::overview::Overview;
 use serde::Deserialize;
@@ -123,8 +123,14 @@ fn show_summary(
     findings: Option<&[Finding]>,
     is_node_down: bool,
 ) {
+    // A standby's or replica's own alarms do not tell whether the leader blocks publishers.
+    let follows = health.is_some_and(|it| matches!(it.role, NodeRole::Standby | NodeRole::Replica));
+    let mut kinds = findings.unwrap_or_default().iter().map(|one| one.kind.as_str());
+    let is_blocked = follows && kinds.any(|kind| matches!(kind, "memory_alarm" | "disk_alarm"));
     let alarms = match cell(&health.map(|health| &health.alarms)) {
+        none if none.is_empty() && is_blocked => "none here; publishers are blocked".to_owned(),
         none if none.is_empty() => "none".to_owned(),
+        alarms if follows && !is_blocked => format!("{alarms} on this node"),
         alarms => format!("{alarms}: publishers are blocked"),
     };
     let in_streams = overview.stream_totals.messages;
