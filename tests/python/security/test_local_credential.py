@@ -85,6 +85,12 @@ def test_it_is_not_used_beside_a_login_or_for_another_broker(own_isthmus, tmp_pa
         assert code == 1 and "check the password" in output
 
 
+def test_a_local_backup_accepts_a_relative_path(own_isthmus, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    must(own_isthmus, "backup", "copy")
+    assert (tmp_path / "copy/FORMAT").exists()
+
+
 def test_its_name_cannot_become_a_login(own_isthmus):
     code, output = on_node(own_isthmus, "add_user", LOCAL, "secret", program="rabbitmqctl")
     assert code != 0 and "reserved" in output

@@ -16,7 +16,7 @@ use crate::api_client::{Reply, password_from_input};
 pub struct BackupArgs {
     #[command(flatten)]
     target: Target,
-    /// The directory for the backup on the broker's machine: an absolute path, new or empty
+    /// The directory for the backup on the broker's machine, new or empty. Absolute for a remote broker
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Back up a node that is cut off from its cluster or behind; confirmed messages may be missing
@@ -35,6 +35,9 @@ pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageEr
     let piped = may_be_piped.then(password_from_input).and_then(Result::ok);
     let password = piped.map_or_else(|| password(target), Ok)?;
     let broker = Broker::with_password(target, host, &password)?;
+    // The working directory means nothing on another machine, whose broker rejects a relative path.
+    let is_local = host.local_credential(target.address.url(host).as_deref()).is_some();
+    let dir = std::path::absolute(dir).ok().filter(|_| is_local).unwrap_or_else(|| dir.clone());
     let dir = dir.to_string_lossy();
     let request = CreateBackup { directory: PathBuf::from(&*dir), allow_stale, skip_key_check };
     let (path, body) = ("/api/backup", json!(request));
