@@ -68,7 +68,8 @@ def test_a_redriven_message_is_changed_once(near, far, name, source):
     assert redrive(near, name)["done"] == 1
     [got] = near.take(f"{name}.to", 1)
     assert set(got.headers) - {"x-deduplication-header"} == {PATH, "x-shovelled", "x-death"}
-    assert (len(got.headers["x-shovelled"]), got.headers[PATH].count(",")) == (1, 0)
+    hops = [entry for entry in got.headers[PATH].split(",") if not entry.startswith(">")]
+    assert (len(got.headers["x-shovelled"]), len(hops)) == (1, 1)
     assert got.headers["x-death"] == death["x-death"]
     near.wait(name, forwarded=1, rejected=2, in_flight=0)
     assert near.count(dead(name)) == 0

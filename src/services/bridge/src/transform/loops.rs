@@ -7,6 +7,11 @@
 //! it heard the message at. It drops a copy that it has heard there before, or that it would send to
 //! an address in the list. Chains of bridges pass, and a pair in both directions makes no echo.
 //! It also drops a copy that a federation link has brought from the exchange that it would go to.
+//!
+//! Applications republish messages with their headers, for example to retry them, and that is no
+//! echo. Such a message is not where the last bridge sent it, so the subscribers' entries are
+//! replaced with [`REPUBLISHED`]. A loop through another product's shovel looks the same, so these
+//! are limited too, but the message is then dead-lettered.
 
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::Value;
@@ -19,6 +24,13 @@ use crate::message::{Message, hash};
 
 /// The header with the entries, separated by commas.
 pub(crate) const PATH: &str = "x-isthmus-path";
+
+/// The entry for each time that something other than a bridge has moved the message.
+const REPUBLISHED: &str = "*";
+
+/// Begins the entry before the last one, with a hash of the exchange and key that the last bridge
+/// sent the message to. It omits the server, which bridges know by different names.
+const SENT_TO: char = '>';
 
 /// Lets `change` give the message its new address, and adds this bridge's entry unless the message is
 /// in a loop.
@@ -34,34 +46,67 @@ pub(super) fn around(
     }
     let path =
         message.properties.headers.get(PATH).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let mut entries: Vec<&str> = path.split(',').filter(|each| !each.is_empty()).collect();
     let heard_at = source_address(cx, message);
     let entry = heard_at.as_ref().map_or_else(|| cx.mark.clone(), |at| format!("{}@{at}", cx.mark));
-    let crossed = path.split(',').filter(|other| *other == entry).count();
+    let is_displaced = is_displaced(cx, &entries, message);
+    // The message is back, and no other bridge has brought it.
+    let returned_at = (heard_at.clone().filter(|_| entries.last() == Some(&&*entry)))
+        .map(|heard_at| published_address(cx, message).unwrap_or(heard_at));
     let came_from = heard_at.as_ref().map(|_| exchanges_passed(cx, message)).unwrap_or_default();
     change(message);
     if came_from.contains(&message.exchange) {
         return Fate::Drop;
     }
-    if heard_at.is_some() && !path.is_empty() {
-        let visited: Vec<&str> =
-            path.split(',').filter_map(|each| Some(each.split_once('@')?.1)).collect();
+    entries.retain(|each| !each.starts_with(SENT_TO));
+    let is_republished =
+        is_displaced || returned_at.is_some_and(|at| Some(at) != destination_address(cx, message));
+    // A move sets the message's final address later.
+    let is_move = cx.definition.migration.is_some();
+    if is_republished && !is_move {
+        entries.retain(|each| !each.contains('@'));
+        entries.push(REPUBLISHED);
+    }
+    let count = |entry: &str| entries.iter().filter(|other| **other == entry).count();
+    let (crossed, republished) = (count(&entry), count(REPUBLISHED));
+    let visited: Vec<&str> =
+        entries.iter().filter_map(|each| Some(each.split_once('@')?.1)).collect();
+    if heard_at.is_some() && !visited.is_empty() {
         let goes_back =
             destination_address(cx, message).is_some_and(|to| visited.contains(&to.as_str()));
         if crossed > 0 || goes_back || visited.len() >= hops {
             return Fate::Drop;
         }
-    } else if crossed >= hops {
-        message.rejection =
-            Some(format!("it is in a loop: it has crossed this bridge {crossed} times"));
-        // Whoever mends the loop can send it again.
+    }
+    let limit = match heard_at {
+        Some(_) if republished > hops => Some(format!("been republished {republished} times")),
+        None if crossed >= hops => Some(format!("crossed this bridge {crossed} times")),
+        _ => None,
+    };
+    if let Some(limit) = limit {
+        message.rejection = Some(format!("it is in a loop: it has {limit}"));
+        // Whoever fixes the loop can send it again.
         message.remove_headers(|name| name == PATH);
         return Fate::DeadLetter;
     }
-    message.set_header(
-        PATH,
-        Value::String(if path.is_empty() { entry } else { format!("{path},{entry}") }),
-    );
+    let is_copy = heard_at.is_some() || !visited.is_empty();
+    let has_exchanges = matches!(cx.definition.output, Output::Local(..) | Output::Amqp091(..));
+    let sent_to = (is_copy && has_exchanges && !is_move).then(|| sent_to(message));
+    entries.extend(sent_to.as_deref());
+    entries.push(&entry);
+    message.set_header(PATH, Value::String(entries.join(",")));
     Fate::Forward
+}
+
+/// The [`SENT_TO`] entry for the message's current address.
+fn sent_to(Message { exchange, routing_key, .. }: &Message) -> String {
+    format!("{SENT_TO}{:08x}", hash(&[exchange.as_bytes(), routing_key.as_bytes()]) >> 96)
+}
+
+/// Whether the message was published to another exchange or key than the last bridge sent it to.
+fn is_displaced(cx: &Context, entries: &[&str], message: &Message) -> bool {
+    matches!(cx.definition.input, Input::Local(..) | Input::Amqp091(..))
+        && matches!(entries, [.., to, _] if to.starts_with(SENT_TO) && *to != sent_to(message))
 }
 
 /// Removes this bridge's entry from a dead letter, which has not crossed the bridge after all.
@@ -71,6 +116,8 @@ pub(crate) fn remove_last_hop(cx: &Context, message: &mut Message) {
     if last.split('@').next() != Some(cx.mark.as_str()) {
         return;
     }
+    let (before, previous) = earlier.rsplit_once(',').unwrap_or(("", earlier));
+    let earlier = if previous.starts_with(SENT_TO) { before } else { earlier };
     if earlier.is_empty() {
         message.remove_headers(|name| name == PATH);
     } else {
@@ -118,6 +165,16 @@ fn source_address(cx: &Context, message: &Message) -> Option<String> {
         Input::Amqp10(uris, topic) => topic_address(uris, topic, key),
         Input::OpenWire(uris, _) if input.subscribes() => remote_address(uris, TOPIC_EXCHANGE, key),
         Input::Mqtt(server, _) => remote_address(&server.uris, "", key),
+        _ => None,
+    }
+}
+
+/// Where the message was published, which may be an exchange that is bound to the bridge's.
+fn published_address(cx: &Context, message: &Message) -> Option<String> {
+    let Message { exchange, routing_key: key, .. } = message;
+    match &cx.definition.input {
+        Input::Local(place, _) => Some(address([&cx.vhost_mark, &place.vhost, exchange, key])),
+        Input::Amqp091(uris, _) => remote_address(uris, exchange, key),
         _ => None,
     }
 }
