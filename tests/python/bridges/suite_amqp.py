@@ -54,6 +54,47 @@ def test_unroutable_messages_wait_for_a_binding(
     assert other.bodies(f"{name}.to", 100) == numbers(100)
 
 
+@pytest.mark.parametrize("has_flag", [True, False])
+def test_a_shovel_drops_unroutable_messages(
+    near: Site, target: tuple[Client, str], name: str, has_flag: bool
+) -> None:
+    other, uri = target
+    near.bind(name, "amq.direct", f"{name}.unbound")
+    near.bind(name, "amq.direct", f"{name}.to")
+    near.publish(f"{name}.unbound", [b"unroutable"], "amq.direct")
+    near.publish(f"{name}.to", numbers(3), "amq.direct")
+    other.bind(f"{name}.out", "amq.topic", f"{name}.to")
+    near.api("PUT", "behaviours/client-defaults", {"enabled": has_flag})
+    try:
+        near.bridge(name, src_uri="amqp://", src_queue=name, dest_uri=uri, dest_exchange="amq.topic")
+        if has_flag:
+            near.wait(name, "running", "idle", unroutable=1, forwarded=3, in_flight=0)
+            assert other.bodies(f"{name}.out", 3) == numbers(3)
+        else:
+            near.wait(name, "unroutable", unroutable=0)
+    finally:
+        near.api("PUT", "behaviours/client-defaults", {"enabled": True})
+
+
+def test_a_shovel_keeps_messages_for_a_missing_exchange(
+    near: Site, target: tuple[Client, str], name: str
+) -> None:
+    other, uri = target
+    near.api("PUT", f"exchanges/%2F/{name}", {"type": "fanout", "durable": True})
+    near.bind(name, name, "")
+    near.publish("", numbers(3), name)
+    near.api("DELETE", f"exchanges/%2F/{name}")
+    near.bridge(name, src_uri="amqp://", src_queue=name, dest_uri=uri)
+    assert "no exchange" in near.wait(name, "refused", unroutable=0)["reason"]
+    near.act(name, "pause")
+    near.wait(name, "paused")
+    with other.channel() as channel:
+        channel.exchange_declare(name, "fanout", durable=True)
+    other.bind(f"{name}.to", name, "")
+    near.act(name, "resume")
+    assert sorted(other.bodies(f"{name}.to", 3)) == numbers(3)
+
+
 def test_only_the_unroutable_are_dead_lettered(
     near: Site, target: tuple[Client, str], name: str
 ) -> None:
@@ -247,6 +288,61 @@ def test_a_chain_of_exchanges_passes_and_makes_no_echo(near: Site, far: Client, 
     near.publish(name, [b"once"], "amq.direct")
     near.wait("in", looped=1, forwarded=0)
     assert near.bodies(name, 1) == far.bodies(name, 1) == [b"once"]
+
+
+@pytest.mark.parametrize("route", ["queue", "exchange", "chain", "retry exchange", "retry queue"])
+def test_a_republished_message_passes_again(near: Site, far: Client, name: str, route: str) -> None:
+    """A worker retries a message by publishing it with its headers."""
+    source = {"src_exchange": "amq.topic", "src_exchange_key": name}
+    bridges = {"out": source | {"dest_uri": far.uri()}}
+    far.bind(name, "amq.direct" if route == "chain" else "amq.topic", name)
+    site, exchange, key = near, "amq.topic", name
+    back = {"src_uri": far.uri(), "dest_exchange": "amq.topic", "dest_exchange_key": name}
+    if route == "queue":
+        bridges["out"] |= {"dest_queue": name}
+    elif route == "chain":
+        bridges["on"] = bridges["out"] | {"src_uri": far.uri(), "dest_exchange": "amq.direct"}
+    elif route == "retry exchange":
+        bridges["back"] = back | {"src_exchange": "amq.direct", "src_exchange_key": name}
+        site, exchange = far, "amq.direct"
+    elif route == "retry queue":
+        bridges["back"] = back | {"src_queue": f"{name}.retry"}
+        site, exchange, key = far, "", f"{name}.retry"
+    for bridge, keys in bridges.items():
+        near.bridge(bridge, hops=3, **keys)
+        near.wait_open(bridge)
+    near.publish(name, [b"job"], "amq.topic")
+    for _ in range(4):
+        [got] = far.take(name, 1)
+        site.publish(key, [got.body], exchange, headers=got.headers)
+    # A loop through another product's shovel looks the same, so it ends without a loss.
+    last = "back" if "back" in bridges else "out"
+    [dead] = near.take(f"bridge.{last}.dead-letters", 1)
+    assert "loop" in dead.headers["x-isthmus-error"]
+
+
+def test_a_pair_on_two_brokers_ends_its_echo(near: Site, far: Site, name: str) -> None:
+    for site, other in ((near, far), (far, near)):
+        site.bind(name, "amq.topic", name)
+        site.bridge(name, src_exchange="amq.topic", src_exchange_key=name, dest_uri=other.uri())
+        site.wait_open(name)
+    near.publish(name, [b"a"], "amq.topic")
+    near.wait(name, forwarded=1, looped=1, rejected=0)
+    far.api("DELETE", f"parameters/shovel/%2F/{name}")
+
+
+@pytest.mark.parametrize("way", ["binding", "queue bridge"])
+def test_a_bridge_that_feeds_itself_ends_its_echo(near: Site, name: str, way: str) -> None:
+    near.api("PUT", f"exchanges/%2F/{name}", {"type": "fanout", "durable": True})
+    if way == "binding":
+        near.api("POST", f"bindings/%2F/e/{name}/e/amq.topic", {})
+    else:
+        near.bind(name, name, "")
+        near.bridge("back", src_queue=name, dest_exchange="amq.topic")
+    near.bridge(name, src_exchange="amq.topic", src_exchange_key=name, dest_exchange=name)
+    near.wait_open(name)
+    near.publish(name, [b"a"], "amq.topic")
+    near.wait(name, forwarded=1, looped=1, rejected=0)
 
 
 def test_a_loop_of_three_brokers_ends(near: Site, far: Site, name: str, tmp_path: Path) -> None:

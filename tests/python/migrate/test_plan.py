@@ -74,6 +74,19 @@ def test_the_files_are_private_and_start_a_broker_from_any_directory(source, tmp
     assert "would be skipped" in isthmus("check", "--strict", out / "isthmus.toml", status=1)
 
 
+def test_a_shovel_to_an_exchange_drops_unroutable_messages(tmp_path):
+    ends = {"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://"}
+    targets = {"exchange": {"dest-exchange": "amq.topic"}, "queue": {"dest-queue": "b"}, "own": {}}
+    shovels = [{"vhost": "/", "component": "shovel", "name": name, "value": ends | target}
+               for name, target in targets.items()]
+    path = tmp_path / "definitions.json"
+    path.write_text(json.dumps({"rabbit_version": "4.2.5", "parameters": shovels}))
+    subprocess.run([binary(), "migrate", "plan", path, "--out", tmp_path / "out"], check=False)
+    imported = json.loads((tmp_path / "out" / "definitions.json").read_text())["parameters"]
+    assert {each["name"]: each["value"].get("unroutable") for each in imported} == {
+        "exchange": "drop", "queue": None, "own": None}
+
+
 def test_edited_files_are_overwritten_only_by_force(source, tmp_path):
     command = ("migrate", "plan", source, "--out", tmp_path / "out")
     isthmus(*command)

@@ -104,6 +104,13 @@ impl Context {
         self.shared.broker.settings().borrow().is_enabled(Behaviour::FleetProtection)
     }
 
+    /// Whether it drops what an exchange routes to no queue, as a RabbitMQ shovel does. Like that
+    /// shovel, it drops nothing for a missing exchange.
+    pub(crate) fn drops_like_shovel(&self) -> bool {
+        self.definition.is_plain_shovel
+            && self.shared.broker.settings().borrow().is_enabled(Behaviour::ClientDefaults)
+    }
+
     /// Whether the behaviour flag `aws-semantics` is enabled.
     pub(crate) fn has_aws_semantics(&self) -> bool {
         self.shared.broker.settings().borrow().is_enabled(Behaviour::AwsSemantics)

@@ -194,7 +194,20 @@ fn classify_parameter(parameter: &mut Object) {
             }
             parameter.value["value"] = value;
         }
-        "shovel" | "federation-upstream" => {
+        "shovel" => {
+            let mut value = pairs_as_object(parameter.value["value"].take());
+            // Without a fixed exchange, `drop` would also drop the messages for a missing one.
+            if let Some(keys) = value.as_object_mut()
+                && keys
+                    .get("dest-exchange")
+                    .and_then(Value::as_str)
+                    .is_some_and(|it| !it.is_empty())
+            {
+                keys.entry("unroutable").or_insert_with(|| "drop".into());
+            }
+            parameter.value["value"] = value;
+        }
+        "federation-upstream" => {
             parameter.value["value"] = pairs_as_object(parameter.value["value"].take())
         }
         "federation-upstream-set" => {}

@@ -337,7 +337,12 @@ impl Destination for AmqpDestination {
                 // The exchange of one message is missing.
                 Verdict::blame(verdicts, &failure);
                 if let [only] = verdicts {
-                    *only = Verdict::Retry(Failure { state: State::Unroutable, ..failure });
+                    let state = if self.cx.drops_like_shovel() {
+                        State::Refused
+                    } else {
+                        State::Unroutable
+                    };
+                    *only = Verdict::Retry(Failure { state, ..failure });
                 }
             } else {
                 return Err(failure);

@@ -282,7 +282,10 @@ impl LocalDestination {
         for exception in exceptions {
             let at = exception.record as usize;
             let mut failure = explain(exception.refusal, messages[at], &self.user, &self.vhost);
-            if exception.refusal == PublishRefusal::NoExchange && !self.has_exchange {
+            if exception.refusal == PublishRefusal::NoExchange
+                && !self.has_exchange
+                && !self.cx.drops_like_shovel()
+            {
                 failure.state = State::Unroutable;
             }
             if exception.refusal == PublishRefusal::TooLarge {

@@ -166,7 +166,8 @@ fn failure(bridge: &BridgeStatus, about: About) -> Finding {
         BridgeState::Unroutable => (
             "cannot route a message",
             "",
-            "Bind a queue at the destination, or change the bridge's unroutable setting.",
+            "Later messages wait behind it. Bind a queue at the destination, or set the bridge's \
+             unroutable key to drop or dead-letter.",
         ),
         BridgeState::Full => (
             "is waiting for a full queue",
