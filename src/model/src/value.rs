@@ -65,6 +65,10 @@ impl Value {
             Value::String(text) => text.trim().parse().ok()?,
             // What does not fit is at the ends of the range, and too long or negative there.
             Value::Double(ms) => *ms as i64,
+            Value::Float(ms) => *ms as i64,
+            Value::Decimal { scale, unscaled } => {
+                i64::from(*unscaled) / 10_i64.checked_pow((*scale).into())?
+            }
             other => other.as_i64()?,
         };
         u32::try_from(ms).ok().filter(|ms| *ms > 0)

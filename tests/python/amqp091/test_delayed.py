@@ -1,6 +1,7 @@
 """Exchanges of type x-delayed-message, which hold messages for as long as these ask for."""
 
 import time
+from decimal import Decimal
 
 import pika
 import pytest
@@ -52,6 +53,15 @@ def test_the_delay_is_negative_once_it_is_over(channel, name, queue):
     assert properties.headers == {"kept": True, "x-delay": -50}
     assert (properties.correlation_id, properties.expiration) == ("mine", "60000")
     assert not method.redelivered
+
+
+def test_a_decimal_delay_is_truncated(channel, name, queue):
+    declare(channel, name, queue, auto_delete=True)
+    started = time.monotonic()
+    publish(channel, name, b"x", Decimal("300.9"))
+    eventually(lambda: message_count(channel, queue) == 1)
+    assert time.monotonic() - started >= 0.3
+    assert channel.basic_get(queue, auto_ack=True)[1].headers["x-delay"] == -300
 
 
 def test_what_is_held_is_confirmed_at_once(channel, name, queue):

@@ -41,6 +41,8 @@ mod tests {
         assert_eq!(delay(Value::Uint(u64::from(u32::MAX))), Some(u64::from(u32::MAX)));
         assert_eq!(delay(Value::String("1500".into())), Some(1500));
         assert_eq!(delay(Value::Double(2.9)), Some(2));
+        assert_eq!(delay(Value::Float(2.9)), Some(2));
+        assert_eq!(delay(Value::Decimal { scale: 1, unscaled: 29 }), Some(2));
         for none in [
             Value::Int(0),
             Value::Int(-5),
@@ -51,6 +53,7 @@ mod tests {
             Value::Double(0.9),
             Value::Double(f64::NAN),
             Value::Double(1e300),
+            Value::Decimal { scale: 255, unscaled: 1 },
             Value::Bool(true),
         ] {
             assert_eq!(delay(none.clone()), None, "{none:?}");
