@@ -160,6 +160,15 @@ pub fn firehose_buffer(name: &str) -> Arc<str> {
     format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
 }
 
+/// Whether a queue is the direct reply-to address of an AMQP 0-9-1 channel, which is no queue in
+/// RabbitMQ. The temporary queues of JMS and STOMP have the same prefix, but no hex number after it.
+pub fn is_direct_reply(name: &str) -> bool {
+    let secret = name.strip_prefix(REPLY_QUEUE_PREFIX).and_then(|rest| rest.split_once('.'));
+    secret.is_some_and(|(secret, _)| {
+        secret.len() == 32 && secret.bytes().all(|b| b.is_ascii_hexdigit())
+    })
+}
+
 /// Whether a queue or exchange is named as links name theirs.
 pub fn is_link_name(name: &str) -> bool {
     name.starts_with(MESH_PREFIX) || name.starts_with(FEDERATION_PREFIX)

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use isthmus_model::federation::MeshScope;
-use isthmus_model::internal::{Internal, is_link_name};
+use isthmus_model::internal::{Internal, is_direct_reply, is_link_name};
 use isthmus_model::{QueueDef, SettingKind, Table};
 use isthmus_pattern::Pattern;
 
@@ -28,6 +28,7 @@ impl Policy {
     ) -> bool {
         let always_applies = self.is_of_operator || limits_buffers;
         is_service_queue(&def.name)
+            || is_direct_reply(&def.name)
             || (is_mesh_buffer || !always_applies) && self.catches_buffer(def, class)
     }
 

@@ -545,6 +545,11 @@ impl Topology {
         Ok(self.vhost(vhost)?.queue_count())
     }
 
+    /// How many of those count towards `max-queues`.
+    pub(crate) fn limited_queue_count(&self, vhost: &str) -> Result<usize, TopologyError> {
+        Ok(self.vhost(vhost)?.limited_queue_count())
+    }
+
     /// The exchanges of a virtual host in the order of their names.
     pub fn exchanges(&self, vhost: &str) -> Result<Vec<&Arc<ExchangeDef>>, TopologyError> {
         Ok(self.vhost(vhost)?.exchanges().into_iter().map(|exchange| &exchange.def).collect())

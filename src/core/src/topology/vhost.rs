@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, purpose};
+use isthmus_model::internal::is_direct_reply;
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
@@ -48,6 +49,8 @@ pub(super) struct VirtualHost {
     queues: ByText<Queue>,
     /// How many queues are listed.
     visible: usize,
+    /// How many of those are direct reply-to addresses.
+    direct_replies: usize,
     /// How many bindings have a filter.
     pub(super) filters: usize,
     /// [`ShardRoutes::successors`] of all super streams. Only the leader has them.
@@ -65,6 +68,7 @@ impl VirtualHost {
             exchanges,
             queues: ByText::default(),
             visible: 0,
+            direct_replies: 0,
             filters: 0,
             successors: RedBlackTreeMapSync::default(),
         }
@@ -123,6 +127,10 @@ impl VirtualHost {
 
     pub(super) fn queue_count(&self) -> usize {
         self.visible
+    }
+
+    pub(super) fn limited_queue_count(&self) -> usize {
+        self.visible - self.direct_replies
     }
 
     pub(super) fn set_policy_alternate(&mut self, exchange: &str, alternate: Option<&Arc<str>>) {
@@ -252,6 +260,7 @@ impl VirtualHost {
         }
         check_name(ResourceKind::Queue, &def.name, by)?;
         let name = def.name.clone();
+        self.direct_replies += usize::from(is_direct_reply(&name));
         let entry = QueueEntry { id, def };
         self.queues.insert(name, Queue { entry, inbound: Bindings::default() });
         self.visible += usize::from(is_listed);
@@ -426,6 +435,7 @@ impl VirtualHost {
         }
         self.queues.remove(name);
         self.visible -= usize::from(is_listed(name));
+        self.direct_replies -= usize::from(is_direct_reply(name));
         removed.queue = Some(queue.entry);
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, purpose};
-use isthmus_model::internal::GENERATED_PREFIX;
+use isthmus_model::internal::{GENERATED_PREFIX, is_direct_reply};
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
     Behaviour, CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId,
@@ -135,7 +135,8 @@ impl Declarations<'_> {
         let Some(max) = limit.and_then(|max| usize::try_from(max.as_i64()?).ok()) else {
             return Ok(());
         };
-        if self.catalog.topology.queue_count(vhost)? + count <= max || is_service_queue(name) {
+        let is_exempt = is_service_queue(name) || is_direct_reply(name);
+        if self.catalog.topology.limited_queue_count(vhost)? + count <= max || is_exempt {
             return Ok(());
         }
         Err(CommandError::Limit(format!(
