@@ -1,5 +1,6 @@
 """Details on which RabbitMQ's applications rely. Tests without an Isthmus fixture run on both."""
 
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,8 @@ from fleet import api
 from helpers import Consumer, channel_closes, eventually, get_all, message_count
 
 QUORUM = {"x-queue-type": "quorum"}
+REPLY_TO = "amq.rabbitmq.reply-to"
+SINGLE = {"x-single-active-consumer": True}
 UNIQUE = {"x-message-deduplication": True}
 
 
@@ -202,3 +205,80 @@ def test_the_default_of_durable_in_the_api(own_isthmus: Broker, has_flag: bool) 
         api(own_isthmus, f"queues/%2F/{queue}", body, "PUT")
         assert api(own_isthmus, f"queues/%2F/{queue}")["durable"] == is_durable, queue
     channel.queue_declare("plain", durable=not has_flag)
+
+
+def test_direct_reply_to_is_exempt_from_the_queue_limit(own_isthmus: Broker) -> None:
+    api(own_isthmus, "vhost-limits/%2F/max-queues", {"value": 2}, "PUT")
+    channel = confirming(own_isthmus)
+    for queue in ("one", "two"):
+        Consumer(channel.connection.channel(), REPLY_TO, auto_ack=True)
+        channel.queue_declare(queue)
+    replies = Consumer(channel, REPLY_TO, auto_ack=True)
+    channel.basic_publish("", "one", b"", pika.BasicProperties(reply_to=REPLY_TO))
+    channel.basic_publish("", channel.basic_get("one", auto_ack=True)[1].reply_to, b"reply")
+    replies.wait_for(1)
+    channel.basic_cancel(replies.tag)
+    with channel_closes(406, "queue limit"):
+        channel.queue_declare("three")
+
+
+@pytest.mark.parametrize("kind", ["policies", "operator-policies"])
+def test_direct_reply_to_is_exempt_from_policies(own_isthmus: Broker, kind: str) -> None:
+    definition = {"max-length-bytes": 1, "overflow": "reject-publish"}
+    policy = {"pattern": ".*", "apply-to": "queues", "definition": definition}
+    api(own_isthmus, f"{kind}/%2F/all", policy, "PUT")
+    channel = confirming(own_isthmus)
+    channel.queue_declare("requests")
+    replies = Consumer(channel, REPLY_TO, auto_ack=True)
+    channel.basic_publish("", "requests", b"", pika.BasicProperties(reply_to=REPLY_TO))
+    address = channel.basic_get("requests", auto_ack=True)[1].reply_to
+    assert not api(own_isthmus, f"queues/%2F/{address}")["effective_policy_definition"]
+    channel.basic_publish("", address, b"a long reply")
+    replies.wait_for(1)
+
+
+@pytest.mark.parametrize("holds", [True, False])
+def test_a_higher_priority_takes_over_a_quorum_queue(
+    connection: BlockingConnection, channel: BlockingChannel, name: str, holds: bool
+) -> None:
+    channel.queue_declare(name, durable=True, arguments=QUORUM | SINGLE)
+    channel.confirm_delivery()
+    low = Consumer(connection.channel(), name)
+    if holds:
+        channel.basic_publish("", name, b"1")
+        low.wait_for(1)
+    high = Consumer(connection.channel(), name, auto_ack=True, arguments={"x-priority": 5})
+    channel.basic_publish("", name, b"2")
+    if holds:
+        assert (high.settle(), low.bodies) == ([], [b"1"])
+        low.channel.basic_ack(1)
+    high.wait_for(1)
+    high.channel.basic_cancel(high.tag)
+    channel.basic_publish("", name, b"3")
+    low.wait_for(1 + holds)
+    assert (high.bodies, low.bodies[-1]) == ([b"2"], b"3")
+    channel.queue_delete(name)
+
+
+def test_an_outranked_consumer_gives_up_its_groups(own_isthmus: Broker) -> None:
+    channel = confirming(own_isthmus)
+    channel.queue_declare("q", durable=True, arguments=QUORUM | SINGLE)
+    with socket.create_connection(("127.0.0.1", own_isthmus.ports["stomp"])) as stomp:
+        stomp.sendall(b"CONNECT\nlogin:guest\npasscode:guest\n\n\0")
+        for priority in (0, 5):
+            consumer = Consumer(channel, "q", auto_ack=True, arguments={"x-priority": priority})
+            stomp.sendall(b"SEND\ndestination:/amq/queue/q\nJMSXGroupID:a\n\njob\0")
+            consumer.wait_for(1)
+
+
+def test_an_outranked_consumer_resumes_if_its_rival_leaves(own_isthmus: Broker) -> None:
+    channel = confirming(own_isthmus)
+    channel.queue_declare("q", durable=True, arguments=QUORUM | SINGLE)
+    low = Consumer(channel, "q")
+    channel.basic_publish("", "q", b"1")
+    low.wait_for(1)
+    high = Consumer(channel.connection.channel(), "q", arguments={"x-priority": 5})
+    channel.basic_publish("", "q", b"2")
+    assert len(low.settle()) == 1
+    high.channel.close()
+    low.wait_for(2)

@@ -146,10 +146,44 @@ impl ConsumerManager<'_> {
             if (by_policy || attach.asks_for(Attach::SOLE)) && !browses && !one_at_a_time {
                 self.add_sole(queue_id, key);
             }
+            if one_at_a_time && !browses {
+                self.preempt(queue_id, priority);
+            }
         }
         self.watch_drain(key);
         self.wake_consumer(key);
         Ok(key)
+    }
+
+    /// As in RabbitMQ 4, a quorum queue's active consumer gives way to one of a higher `priority`.
+    fn preempt(&mut self, id: QueueId, priority: i64) {
+        let applies = self.turn.is_enabled(Behaviour::ClientDefaults);
+        let Some(queue) = self.queues.get_mut(id).filter(|it| applies && is_quorum(&it.def)) else {
+            return;
+        };
+        let Some(key) = queue.active_consumer() else { return };
+        let active = &mut self.consumers[key];
+        if active.priority >= priority {
+            return;
+        }
+        queue.outrank(active.seniority());
+        if std::mem::take(&mut active.has_turn) {
+            queue.turns.remove(active.priority, key);
+        }
+        self.give_way(key);
+    }
+
+    /// Replaces an outranked active consumer once it has settled everything, which keeps the order.
+    #[inline]
+    pub(super) fn give_way(&mut self, key: usize) {
+        let Consumer { queue: id, number, unsettled, .. } = self.consumers[key];
+        if unsettled == 0
+            && let Some(queue) = self.queues.get_mut(id)
+            && let Some(next) = queue.replace_outranked(key)
+        {
+            self.take_groups_back(id, |owner| owner == number);
+            self.wake_consumer(next);
+        }
     }
 
     /// Adds a consumer that wants its queue for itself. If it is the first, the others stand by.

@@ -236,6 +236,7 @@ impl ConsumerManager<'_> {
             && consumer.number == holder.consumer_number
         {
             consumer.note_settled(c.len, self.turn.clock.monotonic);
+            self.give_way(holder.consumer);
             self.wake_consumer(holder.consumer);
         } else {
             self.queues.note_settled(self.turn, queue);

@@ -150,6 +150,8 @@ pub(crate) struct RareState {
     pub(super) active_consumer: Option<usize>,
     /// The others, in the order in which their turn comes.
     successors: BTreeSet<(Seniority, usize)>,
+    /// The active consumer's own place, while it is outranked and only settles what it has.
+    outranked: Option<Seniority>,
     /// Consumers that want the queue for themselves ([`Attach::SOLE`](isthmus_model::Attach::SOLE)),
     /// by priority and then by age. While there are any, only the first is served.
     pub(crate) sole: Keys,
@@ -454,7 +456,7 @@ impl Queue {
     }
 
     /// The consumer that gets messages, if the queue has a single active consumer.
-    pub(super) fn active_consumer(&self) -> Option<usize> {
+    pub(crate) fn active_consumer(&self) -> Option<usize> {
         self.rare().and_then(|rare| rare.active_consumer)
     }
 

@@ -20,7 +20,7 @@ impl Queue {
         }
     }
 
-    /// Removes a consumer. Returns the next single active consumer, if it was the one before.
+    /// Removes a consumer. Returns the single active consumer that is served because of this.
     pub(crate) fn remove_consumer(&mut self, key: usize, seniority: Seniority) -> Option<usize> {
         self.consumers.remove(key);
         // An exclusive consumer has no others beside it.
@@ -31,8 +31,26 @@ impl Queue {
         let rare = self.rare_mut();
         if rare.active_consumer != Some(key) {
             rare.successors.remove(&(seniority, key));
-            return None;
+            let next = rare.successors.first();
+            rare.outranked.take_if(|own| next.is_none_or(|(next, _)| next.0 >= own.0))?;
+            return rare.active_consumer;
         }
+        rare.outranked = None;
+        rare.active_consumer = rare.successors.pop_first().map(|(_, next)| next);
+        rare.active_consumer
+    }
+
+    /// Stops deliveries to the single active consumer, which has this `seniority`.
+    pub(crate) fn outrank(&mut self, seniority: Seniority) {
+        self.rare_mut().outranked = Some(seniority);
+    }
+
+    /// Activates the next consumer and returns it, if `key` is the active one and is outranked.
+    pub(crate) fn replace_outranked(&mut self, key: usize) -> Option<usize> {
+        let own = self.rare()?.outranked.filter(|_| self.active_consumer() == Some(key))?;
+        let rare = self.rare_mut();
+        rare.outranked = None;
+        rare.successors.insert((own, key));
         rare.active_consumer = rare.successors.pop_first().map(|(_, next)| next);
         rare.active_consumer
     }
@@ -53,7 +71,9 @@ impl Queue {
     /// Whether a consumer of this queue may get messages.
     pub(crate) fn serves(&self, consumer: usize) -> bool {
         if self.options().single_active_consumer {
-            return self.active_consumer() == Some(consumer);
+            return self.rare().is_some_and(|rare| {
+                rare.active_consumer == Some(consumer) && rare.outranked.is_none()
+            });
         }
         self.sole_consumer().is_none_or(|sole| sole == consumer)
     }
