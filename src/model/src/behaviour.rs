@@ -66,9 +66,12 @@ behaviours! {
          closes an AMQP 0-9-1 channel instead of cancelling the consumer. When a raised or removed \
          `message-ttl` is lowered again, queued messages return to the TTL that they arrived with. \
          SNS keeps the messages of a subscriber that was deleted or lost its permission. A manual \
-         backup inside the data directory is refused.",
+         backup inside the data directory is refused. Shovels, which are AMQP bridge parameters with \
+         both URIs, drop messages that an exchange cannot route. A higher `x-priority` takes over as \
+         a quorum queue's single active consumer.",
         first "switch MQTT subscribers that need more QoS 2 throughput to 5.0, use an LDAP service \
-         account if you rotate passwords, and delete abandoned SNS subscriptions.";
+         account if you rotate passwords, delete abandoned SNS subscriptions, and set `unroutable` to \
+         `hold` on shovels that must wait for a binding.";
     ExchangeSubscriptions("exchange-subscriptions", 5):
         "STOMP, AMQP 1.0 and JMS subscribers of exchanges other than `amq.topic` need configure, \
          write and read permissions on their queue.";
