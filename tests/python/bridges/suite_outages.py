@@ -1,13 +1,17 @@
 """Waiting for a destination does not use up the source's delivery limit."""
 
+import threading
 import time
 
 import pytest
 
+from failing_aws import FailingAws
+from functions import Function
 from proxies import FaultySqs, Link
 from sites import Site, numbers, until
 from suite_amqp10 import end
 from suite_aws import from_sqs, make_queue, to_sqs
+from suite_lambda_retries import Queues, to
 
 
 @pytest.fixture(params=["amqp091", "amqp10"])
@@ -116,6 +120,76 @@ def test_a_new_bridge_receives_one_sqs_message_until_it_makes_progress(near, far
     assert (near.status(name)["in_flight"], far.count(name)) == (1, 19)
     near.bind(name, "amq.direct", name)
     near.wait(name, forwarded=20)
+
+
+@pytest.mark.parametrize("status", [None, 500])
+@pytest.mark.parametrize("protocol", ["sqs", "amqp091"])
+def test_a_first_message_with_server_errors_holds_up_no_others(near, far, sqs, name, protocol, status):
+    url = make_queue(sqs, name)
+    far.publish(name, numbers(100))
+    remote = {"src_protocol": "sqs", "src_uri": url} if protocol == "sqs" else {"src_uri": far.uri(), "src_queue": name}
+    with FailingAws(lambda body: body == "0" and "InternalError", status) as aws:
+        keys = to_sqs(name, f"{aws.url}/123456789012/q")
+        del keys["src_queue"]
+        near.bridge(name, **keys, **remote, dest_aws_endpoint=aws.url)
+        near.wait(name, forwarded=99, rejected=0)
+        # The next connection starts slowly, with the same message.
+        near.act(name, "restart")
+        until(lambda: near.status(name)["in_flight"] == 1)
+        far.publish(name, [b"later"])
+        until(lambda: "later" in aws.accepted)
+
+
+def test_a_first_sqs_message_that_breaks_the_connection_is_passed(near, far, sqs, name):
+    url = make_queue(sqs, name)
+    far.publish(name, [b"poison", *numbers(20)])
+    with Link(near.ports["amqp"]) as link:
+        link.fatal = b"poison"
+        near.bridge(name, dest_uri=f"amqp://{link.address}", **from_sqs(url, name))
+        near.wait(name, forwarded=20, rejected=1)
+
+
+def test_an_unroutable_first_sqs_message_is_not_received_alone(near, far, sqs, name):
+    url = make_queue(sqs, name)
+    far.publish(name, [b"lost"], headers={"to": "nowhere"})
+    far.publish(name, numbers(9), headers={"to": name})
+    near.bind(name, "amq.direct", name)
+    near.bridge(name, dest_exchange="amq.direct", dest_exchange_key="${header.to}", **from_sqs(url, ""))
+    near.wait(name, "unroutable", forwarded=9)
+
+
+def test_restarts_do_not_use_up_the_receives_of_a_slow_workers_backlog(far, name, tmp_path):
+    queues = Queues(far, False)
+    url = queues.create(name, receives_max=3)
+    far.publish(name, numbers(300))
+    with Site(tmp_path / "data") as site:
+        limit = {"max-length": 2, "overflow": "reject-publish"}
+        site.api("PUT", "policies/%2F/full", {"pattern": name, "definition": limit})
+        site.declare(name)
+        site.bridge(name, **from_sqs(url, name))
+        for _ in range(4):
+            with site.channel() as channel:
+                for _ in range(15):
+                    until(lambda: channel.basic_get(name, auto_ack=True)[0] or far.count(f"dead-{name}"))
+                    time.sleep(0.1)
+            site.stop()
+            site.start()
+        site.api("DELETE", "policies/%2F/full")
+        until(lambda: site.count(name) + far.count(f"dead-{name}") >= 240)
+        assert far.count(f"dead-{name}") == 0
+
+
+def test_a_slow_function_gets_only_its_next_batch_prefetched(near, far, sqs, name):
+    url, release = make_queue(sqs, name), threading.Event()
+    far.publish(name, numbers(300))
+    with Function(lambda *_: release.wait(60) and None) as function:
+        near.bridge(name, src_protocol="sqs", src_uri=url, **to(function, dest_max_concurrency=1))
+        until(lambda: function.running)
+        time.sleep(2)
+        left = far.count(name)
+        release.set()
+        assert left == 280
+        near.wait(name, forwarded=300)
 
 
 def test_offset_headers_in_a_queue_leave_no_notes(near, far, name, source):

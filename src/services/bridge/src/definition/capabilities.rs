@@ -12,8 +12,8 @@ pub(crate) struct SourceCapabilities {
     pub(crate) subscribes: bool,
     /// Whether a lost connection may count against the delivery limit of all unsettled messages.
     pub(crate) limits_deliveries: bool,
-    /// Whether its backlog omits the messages that a lost connection held, until their leases end.
-    pub(crate) hides_unsettled: bool,
+    /// Whether each restart or failover uses up one of the few receives of all unsettled messages.
+    pub(crate) limits_receives: bool,
     /// Whether the ids of its receipts are unique, whatever message ids publishers choose.
     pub(crate) has_unique_ids: bool,
     /// Whether its requests count against the byte window of the downlink.
@@ -58,13 +58,9 @@ impl SourceCapabilities {
         match input {
             Input::Local(..) => Self { is_local_queue: true, has_unique_ids: true, ..base },
             Input::Amqp091(..) | Input::Amqp10(..) => Self { limits_deliveries: true, ..base },
-            Input::Sqs(..) => Self {
-                limits_deliveries: true,
-                hides_unsettled: true,
-                has_unique_ids: true,
-                uses_downlink: true,
-                ..base
-            },
+            Input::Sqs(..) => {
+                Self { limits_receives: true, has_unique_ids: true, uses_downlink: true, ..base }
+            }
             Input::OpenWire(..) | Input::Kinesis(..) | Input::SuperStream(..) => {
                 Self { has_unique_ids: true, ..base }
             }

@@ -6,8 +6,12 @@
 use tokio::time::Instant;
 
 use super::Pump;
+use crate::definition::{Changes, Definition};
 use crate::end::Window;
 use crate::meter::Part;
+
+/// The most messages that one receive from SQS returns.
+const RECEIVE_MAX: usize = 10;
 
 /// Flow control for a remote source.
 #[derive(Default)]
@@ -15,6 +19,11 @@ pub(super) struct Intake {
     /// Whether messages are taken one at a time until one is settled.
     starts_slowly: bool,
     has_progressed: bool,
+    /// By how much the window for a broker exceeds one message. As in TCP, it grows with each settled
+    /// message, and a failure halves it.
+    growth: usize,
+    /// Messages that wait for a retry of their own. They must not keep the others out.
+    set_aside: usize,
     /// Whether a batch waits for a destination that blocks it or does not answer.
     is_blocked: bool,
     /// The window that leaves room for isolation's next probe, and when it may grow again.
@@ -22,22 +31,31 @@ pub(super) struct Intake {
 }
 
 impl Intake {
-    /// A message was settled.
-    pub(super) fn note_progress(&mut self) {
+    /// Messages were settled.
+    pub(super) fn note_progress(&mut self, count: usize, prefetch: u16) {
         (self.has_progressed, self.is_blocked) = (true, false);
+        self.growth = (self.growth + count).min(prefetch.into());
+    }
+
+    /// The destination is full, or has failed.
+    pub(super) fn note_failure(&mut self) {
+        self.growth /= 2;
     }
 }
 
 impl Pump<'_> {
     /// Decides how the source starts.
     pub(super) fn begin_intake(&mut self) {
-        let source = self.cx.definition.source;
-        // A function that gives failed messages back gets full batches, as in an event source mapping.
-        let is_limited = source.limits_deliveries && self.source.lease_terms().is_none();
+        let Changes { exchange, routing_key, .. } = &self.cx.definition.changes;
+        // If addresses vary, the refusal of the first message says nothing about the next ones.
+        if exchange.iter().chain(routing_key).any(|template| template.constant().is_none()) {
+            self.intake.growth = RECEIVE_MAX - 1;
+        }
         let stats = self.cx.meter.lock();
-        let may_have_backlog = source.hides_unsettled || stats.backlog != Some(0);
         // A new process or leader does not know how the last connection ended.
-        self.intake.starts_slowly = stats.was_stuck.unwrap_or(is_limited && may_have_backlog);
+        let is_limited = self.cx.definition.source.limits_deliveries;
+        self.intake.starts_slowly =
+            stats.was_stuck.unwrap_or(is_limited && stats.backlog != Some(0));
     }
 
     /// Records for the next connection how this one ended.
@@ -56,6 +74,9 @@ impl Pump<'_> {
         let has_error = self.cx.meter.lock().failures[Part::Destination as usize].is_some();
         let timeout = if has_error { super::IDLE_AFTER } else { self.stalled_after() };
         self.intake.is_blocked = self.batches > 0 && quiet >= timeout;
+        if self.batches == 0 && !self.lanes.is_ready() {
+            self.intake.set_aside = self.held.len();
+        }
     }
 
     pub(super) fn is_destination_down(&self) -> bool {
@@ -64,8 +85,22 @@ impl Pump<'_> {
             && !(self.is_open() && self.held.is_empty())
     }
 
+    /// How many messages the destination can be expected to take soon; `None` for any number.
+    fn demand(&self) -> Option<usize> {
+        let Definition { source, destination, .. } = &self.cx.definition;
+        match () {
+            () if self.intake.starts_slowly && !self.intake.has_progressed => Some(1),
+            () if !source.limits_receives => None,
+            // Each invocation has its next batch ready.
+            () if destination.function.is_some() => Some(2 * self.pace.capacity()),
+            // The queues and streams of AWS never wait for a consumer.
+            () if destination.uses_uplink => None,
+            () => Some(1 + self.intake.growth),
+        }
+    }
+
     pub(super) fn window(&mut self) -> Window {
-        let is_slow = self.intake.starts_slowly && !self.intake.has_progressed;
+        self.intake.set_aside = self.intake.set_aside.min(self.held.len());
         let is_down = self.is_destination_down();
         if !is_down || !self.isolation.is_active() {
             self.intake.probing = None;
@@ -78,8 +113,9 @@ impl Pump<'_> {
         match self.intake.probing {
             Some((size, _)) => Window::Reduced(size),
             None if is_down => Window::Reduced(0),
-            None if is_slow => Window::Reduced(1),
-            None => Window::Full,
+            None => self.demand().map_or(Window::Full, |count| {
+                Window::Reduced(u16::try_from(self.intake.set_aside + count).unwrap_or(u16::MAX))
+            }),
         }
     }
 }

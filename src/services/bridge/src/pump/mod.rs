@@ -310,7 +310,7 @@ impl<'g> Pump<'g> {
             }
         }
         if !receipts.is_empty() {
-            self.intake.note_progress();
+            self.intake.note_progress(receipts.len(), self.cx.definition.prefetch);
             self.active_at = Instant::now();
             self.cx.meter.lock().progress_at = Some(self.active_at);
         }
@@ -455,6 +455,7 @@ impl<'g> Pump<'g> {
     /// The destination itself has failed.
     fn fail(&mut self, failure: &Failure, reconnects: bool) {
         self.isolation.clear();
+        self.intake.note_failure();
         self.pause(failure, self.cx.definition.reconnect_delay.filter(|_| reconnects));
     }
 

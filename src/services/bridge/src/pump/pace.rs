@@ -113,6 +113,11 @@ impl Pace {
         }
     }
 
+    /// The most messages that can be in flight at present.
+    pub(super) fn capacity(&self) -> usize {
+        self.batch_max * self.requests
+    }
+
     pub(super) fn keeps_failing(&self) -> bool {
         self.backoff.failures >= 2
     }

@@ -84,7 +84,7 @@ impl Pump<'_> {
         let (now, mut retried) = (Instant::now(), Vec::new());
         // The destination works, so the bridge is neither stalled nor stuck.
         self.active_at = now;
-        self.intake.note_progress();
+        self.intake.note_progress(0, self.cx.definition.prefetch);
         if policy.backs_off {
             let attempts = failed[0].0.receive_count() - 1;
             let seconds = 2u64.saturating_pow(attempts.saturating_sub(1));
