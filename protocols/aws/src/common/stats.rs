@@ -11,7 +11,8 @@ pub(crate) enum Discard {
     RetriesExhausted,
     /// Its subscription or its topic has ended.
     Unsubscribed,
-    /// A queue that another protocol has bound to a FIFO topic was full.
+    /// A blocked subscriber's outbox was full, or a queue that another protocol has bound to a FIFO
+    /// topic.
     QueueFull,
     /// It was put into an internal queue, and not published to the topic.
     NotPublished,

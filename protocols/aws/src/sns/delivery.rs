@@ -5,6 +5,7 @@
 //! with the retry policy where this one stopped.
 
 mod firehose;
+pub(super) mod kept;
 mod lambda;
 mod queue;
 pub(super) mod replay;
@@ -129,9 +130,12 @@ async fn empty_outbox(
             settings.changed().await.map_err(|_| CommandError::NotLeader)?;
             continue;
         }
+        let is_kept = subscription.status.lock().is_kept();
         let window: usize = match subscription.protocol {
             Protocol::Sqs if topic.is_fifo() => 4,
             Protocol::Sqs | Protocol::Firehose => 64,
+            // Nothing is sent, and drops must keep up with the publishers.
+            _ if is_kept => 64,
             _ if subscription.ended_s.is_some() && !is_in_grace(shared, &subscription, &topic) => {
                 64
             }
@@ -147,7 +151,7 @@ async fn empty_outbox(
             attempts.join_next().await;
         }
         let rate = subscription.delivery(&topic).and_then(|policy| policy.rate_max());
-        let rate = rate.filter(|_| subscription.ended_s.is_none());
+        let rate = rate.filter(|_| subscription.ended_s.is_none() && !is_kept);
         let max = if topic.is_fifo() { ORDERED_MAX } else { (window - attempts.len()) as u32 };
         let max = rate.map_or(max, |rate| max.min(rate.get().div_ceil(10)));
         let wait_ms = if is_crowded() { 0 } else { LINGER_MS };
@@ -164,6 +168,7 @@ async fn empty_outbox(
             client.change_leases(&subscription.outbox(), back).await?;
             continue;
         }
+        kept::review(shared, &subscription).await?;
         let (policy, is_sms) =
             (subscription.delivery(&topic), subscription.protocol == Protocol::Sms);
         let (client, own_pace) = (client.clone(), Arc::clone(&pace));
@@ -381,7 +386,14 @@ impl Courier {
             Err(error) if has_ended && error.is_of_sender() => {
                 return Some(self.discard(Discard::Unsubscribed, error.message.into_owned()));
             }
-            Err(_) => return Some(LeaseEnd::VisibleAfter(HELD_MS)),
+            Err(error) => {
+                let is_kept = error.is_of_sender() && !self.is_replay;
+                let limit = is_kept.then(|| kept::limit(subscription, entry));
+                return Some(match limit.flatten() {
+                    Some((kind, why)) => self.discard(kind, format!("{} ({why})", error.message)),
+                    None => LeaseEnd::VisibleAfter(HELD_MS),
+                });
+            }
             Ok(()) => {}
         }
         let is_wanted = !has_ended

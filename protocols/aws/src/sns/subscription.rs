@@ -10,6 +10,7 @@ use isthmus_notify::DeliveryPolicy;
 use parking_lot::Mutex;
 
 use super::attributes::{self, Attributes, flag};
+use super::delivery::kept::Kept;
 use super::drops::Drops;
 use super::replay::{self, Period};
 use super::topic::Topic;
@@ -150,11 +151,17 @@ pub(super) struct Status {
     pub(super) last_error: Option<String>,
     /// Why no attempt can succeed at present.
     pub(super) blocked: Option<String>,
+    /// Set while its messages are kept, because the subscriber may not read the topic.
+    pub(super) kept: Option<Kept>,
     /// When a failure was last logged, in seconds since 1970.
     pub(super) logged_s: i64,
 }
 
 impl Status {
+    pub(super) fn is_kept(&self) -> bool {
+        self.blocked.is_some() && self.kept.is_some()
+    }
+
     pub(super) fn problem(&self) -> Option<&str> {
         self.blocked.as_deref().or(self.last_error.as_deref())
     }

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pika
+import pytest
 from botocore.client import BaseClient
 
 from broker import Broker, binary
@@ -15,6 +16,7 @@ from wire import connect, refused
 
 from .objects import Queue, Topic, sns_and_sqs
 from .servers import Hook
+from .suite_management import ask
 
 # How often a message that waits for a subscriber is retried.
 HELD_S = 20
@@ -89,6 +91,55 @@ def test_a_revocation_holds_for_the_next_publish_of_any_protocol(
     topic.publish("taken over")
     eventually(lambda: topic.status(broker)["waiting"] == 0, HELD_S + 10)
     assert (sorted(queue.messages(3)), dead.messages()) == (["a", "nobody's", "taken over"], [])
+
+
+def kept_for_a_deleted_user(broker: Broker, sqs: BaseClient, topic: Topic, name: str) -> Queue:
+    queue = Queue(sqs)
+    user(broker, name).subscribe(TopicArn=topic.arn, Protocol="sqs", Endpoint=queue.arn)
+    api(broker, "DELETE", f"users/{name}")
+    return queue
+
+
+@pytest.mark.parametrize("is_fifo", [False, True])
+def test_the_outbox_of_a_deleted_user_is_bounded(
+    broker: Broker, sns: BaseClient, sqs: BaseClient, name: str, is_fifo: bool
+) -> None:
+    topic = Topic(sns, FifoTopic=True) if is_fifo else Topic(sns)
+    kept_for_a_deleted_user(broker, sqs, topic, name)
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for _ in range(1_200):
+            channel.basic_publish("amq.topic", topic.name, "x" * 250_000)
+    fitting = (256 << 20) // 250_000
+    eventually(lambda: topic.status(broker)["dropped"] >= 1_200 - fitting, 2 * HELD_S + 10)
+    eventually(lambda: (now := topic.status(broker))["waiting"] + now["dropped"] == 1_200)
+    assert topic.status(broker)["waiting"] > fitting - 70
+    sns.delete_topic(TopicArn=topic.arn)
+
+
+def test_an_administrator_purges_an_outbox(
+    broker: Broker, sqs: BaseClient, topic: Topic, name: str
+) -> None:
+    queue = kept_for_a_deleted_user(broker, sqs, topic, name)
+    for body in "abc":
+        topic.publish(body)
+    eventually(lambda: topic.status(broker)["waiting"] == 3)
+    outbox = f"amq.sns.{topic.status(broker)['id']}"
+    api(broker, "PUT", f"users/{name}-ui", {"password": "secret", "tags": "management"})
+    everything = dict.fromkeys(("configure", "write", "read"), ".*")
+    api(broker, "PUT", f"permissions/%2F/{name}-ui", everything)
+    url = f"http://127.0.0.1:{broker.ports['http']}"
+    refusal = ask(broker, "DELETE", f"queues/%2F/{outbox}/contents", login=f"{name}-ui:secret")
+    assert "belongs to SNS" in refusal[1]["reason"]
+    assert topic.status(broker)["waiting"] == 3
+    command = [binary(), "queues", "--url", url, "purge", outbox, "--yes"]
+    subprocess.run(command, capture_output=True, check=True, timeout=60)
+    eventually(lambda: topic.status(broker)["waiting"] == 0)
+    eventually(lambda: outbox in str(api(broker, "GET", "activity")[1]))
+    topic.subscribe(queue.arn)
+    topic.publish("taken over")
+    assert queue.messages(1) == ["taken over"]
 
 
 def test_without_client_defaults_messages_for_a_deleted_user_are_dropped_and_counted(

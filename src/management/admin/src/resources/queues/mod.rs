@@ -21,25 +21,28 @@ use isthmus_api::connections::ConsumerActivity;
 use isthmus_api::field;
 use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
 use isthmus_api::trash::TrashOperation;
+use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_broker::{PAUSED, Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
 use isthmus_model::{
-    Behaviour, IdMap, Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue, now_ms,
+    Behaviour, IdMap, Lifetime, QueueId, Reply, Table, Time, TopologyChange, Value as ModelValue,
+    now_ms,
 };
 use serde::Deserialize;
 
 use self::contents::Contents;
 use self::index::Index;
 use crate::api::body::Body;
-use crate::api::caller::Caller;
+use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part, Row};
 use crate::api::routes::{Route, table};
 use crate::api::signature::List;
 use crate::api::view::{View, spawn_blocking};
 use crate::api::{Api, ApiError, ApiState, stats};
 use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Ranges, Wanted, queue_point};
+use crate::resources::audit_log::{Action, Changed, MESSAGES};
 use crate::resources::connections::{self, consumers};
 use crate::resources::trash::Permanence;
 use crate::resources::{streams, vhosts};
@@ -535,7 +538,32 @@ async fn purge(
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     api.use_trash((&caller, &client), (&vhost, &name), TrashOperation::Purge, permanence).await?;
+    if is_outbox(&api, &vhost, &name) && caller.is(Tag::Administrator) {
+        return purge_outbox(&api, &vhost, &name).await;
+    }
     let op = ManageOp::Purge { queue: name.into() };
     client.ask(|token| Command::Manage { token, op }).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Clients cannot use an outbox, and its messages are hidden between retries.
+async fn purge_outbox(api: &Api, vhost: &str, name: &str) -> Result<StatusCode, ApiError> {
+    let client = api.broker()?.client(vhost.into(), Box::new(Unrestricted)).await?;
+    // The engine reports no changes of its own queues to the audit log.
+    api.audit_intent(MESSAGES, vhost, name).await?;
+    let op = ManageOp::PurgeAll { queue: name.into() };
+    let reply = client.ask(|token| Command::Manage { token, op }).await?;
+    let mut change = Changed::new(Action::Deleted, MESSAGES, vhost, name);
+    change.operation = Some("purged");
+    if let Reply::Messages(count) = reply {
+        change.messages = Some(count);
+    }
+    api.audit_change(change);
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Whether a queue is the outbox of an SNS subscription.
+fn is_outbox(api: &Api, vhost: &str, name: &str) -> bool {
+    let id = name.strip_prefix(SERVICE_QUEUE_PREFIX);
+    id.zip(api.mirror.topics.get()).is_some_and(|(id, sns)| sns.subscriber(vhost, id).is_some())
 }

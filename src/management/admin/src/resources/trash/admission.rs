@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use isthmus_api::trash::{TrashOperation, TrashPreview};
 use isthmus_broker::Client;
+use isthmus_broker::topology::is_service_queue;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::internal::Internal;
 use isthmus_model::{Behaviour, QueueDef, Table};
@@ -63,7 +64,9 @@ impl Api {
         let is_internal = !matches!(Internal::of(&queue.def), None | Some(Internal::DeadLetters));
         let why = if queue.def.is_stream() {
             "the trash keeps no streams".to_owned()
-        } else if is_internal && operation == TrashOperation::Delete {
+        } else if is_internal && operation == TrashOperation::Delete
+            || is_service_queue(&queue.def.name)
+        {
             "the trash keeps no internal queues".to_owned()
         } else if !queue.is_enabled {
             "the behaviour flag queue-trash is disabled".to_owned()
