@@ -44,7 +44,7 @@ pub(super) struct Catalog {
     settings: Settings,
     pub(super) topics: BTreeMap<SettingKey, Arc<Topic>>,
     pub(super) subscriptions: BTreeMap<SettingKey, Arc<Subscription>>,
-    /// Deleted subscriptions whose outbox is being drained.
+    /// Deleted subscriptions whose outbox is being drained, or whose drops are still reported.
     pub(super) ended: BTreeMap<SettingKey, (Arc<Topic>, Arc<Subscription>)>,
     index: Index,
     /// By topic.
@@ -161,12 +161,15 @@ impl Catalog {
         if let Some((_, old)) = self.ended.remove(&key) {
             self.index.remove(digest(&old), &key);
         }
-        let Some((topic, mut subscription)) = table.and_then(|table| ended::read(&key, table))
+        let Some((mut topic, mut subscription)) = table.and_then(|table| ended::read(&key, table))
         else {
             return;
         };
         if let Some(live) = self.subscriptions.get(&key) {
             subscription.status = Arc::clone(&live.status);
+        }
+        if let Some(live) = self.topics.get(&topic.key).filter(|live| live.id == topic.id) {
+            topic.counts = Arc::clone(&live.counts);
         }
         self.index.insert(digest(&subscription), &key);
         self.ended.insert(key, (Arc::new(topic), Arc::new(subscription)));

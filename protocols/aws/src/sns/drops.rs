@@ -99,6 +99,11 @@ pub(super) fn restore(shared: &Shared, subscription: &Subscription) {
     }
 }
 
+/// Whether the health model reports drops of this subscription.
+pub(super) fn are_reported(of: &Subscription, now_ms: u64) -> bool {
+    !of.protocol.is_mobile() && of.status.lock().drops.recent(now_ms).is_some()
+}
+
 /// Counts a dropped message.
 pub(super) fn count(shared: &Shared, subscription: &Subscription, reason: &str) {
     restore(shared, subscription);
@@ -113,9 +118,13 @@ pub(super) fn save_later(shared: &Shared, subscription: &SettingKey) {
 
 /// The write that brings the record of a subscription up to date, if it needs one.
 fn update(shared: &Shared, key: &SettingKey) -> Option<(SettingKey, Option<Table>)> {
+    // The record of a deleted subscription outlives its virtual host.
+    if !shared.broker.vhost_names().contains(&key.vhost) {
+        return None;
+    }
     let stored = stored(shared, key);
-    let subscription = shared.sns().catalog().subscriptions.get(key).cloned();
-    let Some(subscription) = subscription else { return stored.map(|_| (setting(key), None)) };
+    let subscription = shared.sns().catalog().of_outbox(key);
+    let Some((_, subscription)) = subscription else { return stored.map(|_| (setting(key), None)) };
     let status = subscription.status.lock();
     // Single phones and devices fail all the time, and raise no finding.
     let is_due = !subscription.protocol.is_mobile()

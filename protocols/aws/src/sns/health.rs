@@ -35,6 +35,12 @@ pub(crate) fn report(shared: &Shared) -> SnsHealth {
             add_failures(&mut topics, &subscription, now_ms);
         }
     }
+    let ended: Vec<_> = {
+        let catalog = shared.sns().catalog();
+        let gone = catalog.ended.iter().filter(|(key, _)| !catalog.subscriptions.contains_key(key));
+        gone.map(|(_, (_, one))| Arc::clone(one)).collect()
+    };
+    ended.iter().for_each(|subscription| add_failures(&mut topics, subscription, now_ms));
     SnsHealth {
         topics: topics.into_values().collect(),
         providers: mobile::failing_providers(shared),
@@ -44,11 +50,12 @@ pub(crate) fn report(shared: &Shared) -> SnsHealth {
 
 fn add_failures(topics: &mut ByTopic, subscription: &Subscription, now_ms: u64) {
     let status = subscription.status.lock();
+    let is_active = subscription.state.is_active() && subscription.ended_s.is_none();
     let drops = status.drops.recent(now_ms);
     // Single phones and devices fail all the time. Their provider is reported instead.
-    let has_failed =
-        !subscription.protocol.is_mobile() && (status.failed_attempts > 0 || drops.is_some());
-    if !subscription.state.is_active() || !(has_failed || status.blocked.is_some()) {
+    let has_failed = !subscription.protocol.is_mobile()
+        && (is_active && status.failed_attempts > 0 || drops.is_some());
+    if !(has_failed || is_active && status.blocked.is_some()) {
         return;
     }
     let (vhost, name) = (&subscription.key.vhost, subscription.topic());
@@ -58,11 +65,16 @@ fn add_failures(topics: &mut ByTopic, subscription: &Subscription, now_ms: u64) 
             name: name.to_owned(),
             ..TopicFailures::default()
         });
-    topic.failed_attempts += status.failed_attempts;
     if let Some((count, age)) = drops {
         topic.dropped += count;
         topic.since_drop = Some(topic.since_drop.map_or(age, |other| other.min(age)));
     }
+    if !is_active {
+        topic.has_ended_subscription = true;
+        topic.error = topic.error.take().or_else(|| status.last_error.clone());
+        return;
+    }
+    topic.failed_attempts += status.failed_attempts;
     topic.is_blocked |= status.blocked.is_some();
     if let Some(problem) = status.problem() {
         topic.failing += 1;

@@ -240,7 +240,10 @@ impl<'t> Term<'t> {
         }
         let mut keys = std::mem::take(&mut *self.shared.sns().reconciler.stopped.lock());
         keys.extend(self.failed.keys().cloned());
-        keys.extend(self.shared.sns().catalog().ended.keys().cloned());
+        let catalog = self.shared.sns().catalog();
+        let draining = catalog.ended.iter().filter(|(_, (_, one))| !one.status.lock().lacks_outbox);
+        keys.extend(draining.map(|(key, _)| key.clone()));
+        drop(catalog);
         self.jobs.add(Cause::Retry, keys.into_iter().map(Work::Key));
     }
 

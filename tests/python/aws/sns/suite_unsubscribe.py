@@ -1,11 +1,13 @@
 """What is in an outbox when its subscription ends is delivered, dead-lettered or counted."""
 
 import re
+import time
 
 import pytest
 
 from broker import Broker
 from helpers import eventually
+from iam import make_user
 from test_mqtt import api
 
 from .objects import Queue, Topic, fetch, retries, sns_and_sqs
@@ -72,6 +74,8 @@ def test_the_backlog_of_a_web_hook_is_given_up(broker, sqs, topic, hook, end, ha
     if has_dead_letters:
         assert sorted(dead.messages(3)) == list("abc")
     eventually(lambda: discarded(broker, "unsubscribed") - before == (0 if has_dead_letters else 3))
+    if not has_dead_letters:
+        eventually(lambda: "3 messages were dropped" in reported_drops(broker, topic), 20)
 
 
 @pytest.mark.parametrize(("status", "reason"), [(404, "rejected"), (503, "retries_exhausted")])
@@ -81,3 +85,32 @@ def test_discards_are_counted_by_reason(broker, topic, hook, status, reason):
     hook.answer = lambda _: status
     topic.publish("a")
     eventually(lambda: discarded(broker, reason) == before + 1)
+
+
+def reported_drops(broker, topic):
+    findings = api(broker, "GET", "findings")[1]["findings"]
+    own = [each for each in findings if each["kind"] == "sns_dropped" and topic.name in str(each)]
+    return " ".join(each["reason"] for each in own)
+
+
+@pytest.mark.parametrize("end", ["Unsubscribe", "DeleteTopic"])
+def test_dropping_the_backlog_of_a_deleted_user_raises_a_finding(tmp_path, name, end):
+    with Broker(tmp_path / "data") as broker:
+        sns, sqs = sns_and_sqs(broker)
+        topic = Topic(sns)
+        arn = Topic(make_user(broker, name).sns, topic.name).subscribe(Queue(sqs).arn)
+        api(broker, "DELETE", f"users/{name}")
+        for body in "abc":
+            topic.publish(body)
+        if end == "Unsubscribe":
+            sns.unsubscribe(SubscriptionArn=arn)
+        else:
+            sns.delete_topic(TopicArn=topic.arn)
+        eventually(lambda: not has_outbox(broker, arn), 40)
+        eventually(lambda: "3 messages were dropped" in reported_drops(broker, topic), 20)
+        # Drops are stored every second.
+        time.sleep(2)
+        broker.kill()
+        broker.start()
+        time.sleep(3)
+        eventually(lambda: "3 messages were dropped" in reported_drops(broker, topic), 20)

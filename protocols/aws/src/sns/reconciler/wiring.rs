@@ -127,10 +127,10 @@ impl Wirer<'_> {
             wiring
                 .replay
                 .take_if(|(id, _)| *id != subscription.replay_id || subscription.ended_s.is_some());
+            drops::restore(self.shared, &subscription);
             if subscription.ended_s.is_some() {
                 return self.drain(&topic, &subscription, wiring).await;
             }
-            drops::restore(self.shared, &subscription);
             self.wire_subscription(&topic, &subscription, wiring).await.inspect_err(|error| {
                 subscription.status.lock().blocked = Some(error.message.to_string());
             })?;

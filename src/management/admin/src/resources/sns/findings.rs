@@ -16,7 +16,7 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 const DROPPING: Duration = Duration::from_secs(120);
 
 const BLOCKED_ADVICE: &str = "Restore the endpoint or the subscriber's permissions, subscribe the \
-    endpoint again as another user, or delete the subscription.";
+    endpoint again as another user, or delete the subscription, which drops its backlog.";
 
 /// Failures in a row that are the provider's fault rather than a message's.
 const PROVIDER_FAILURES_MIN: u64 = 5;
@@ -56,6 +56,7 @@ fn of_topic(topic: &TopicFailures, name: &Name, has_failed: bool) -> Option<Find
         |otherwise: &'static str| if topic.is_blocked { BLOCKED_ADVICE } else { otherwise };
     let about = About::Topic(name.clone());
     let failing = match topic.failing {
+        0 if topic.has_ended_subscription => "An affected subscription was deleted.".to_owned(),
         0 => "The latest deliveries succeeded.".to_owned(),
         count => format!("Deliveries to {} are failing.", counted(count, "subscription")),
     };
