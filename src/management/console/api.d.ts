@@ -982,21 +982,27 @@ export interface DataStreamSummary {
   throttled_records: number
   vhost: string
 }
-/** The state of a PostgreSQL destination. */
+/** The state of a PostgreSQL destination. Its losses stay until they are acknowledged. */
 export interface DatabaseStatus {
-  /** When this leader last found that the database had lost committed records. */
+  /** When the broker last found that the database had lost committed records. */
   last_rollback_at: number | null
-  /** When the oldest redriven record arrived that was lost and not reloaded. A replay clears it. */
+  /** When the oldest missing record of a redrive arrived. A replay from there clears it. */
   lost_redrive_from: number | null
-  /** The beginning of a replay that this rollback has undone. The next replay clears it. */
+  /** The beginning of a replay that a rollback has undone. A replay from there clears it. */
   lost_replay_from: number | null
   /** How records become rows: `standard` or `legacy`. */
   mapping: string
-  /** When this leader last found no positions in the offsets table. A replay clears it. */
+  /** The most records that rollbacks have lost and that were not reloaded. */
+  missing_records: number
+  /** When the broker last found no positions in the offsets table. A replay clears it. */
   positions_missing_at: number | null
+  /** When it last found older positions after a change of the destination. A replay clears it. */
+  positions_outdated_at: number | null
+  /** The records that were reloaded then. */
+  reloaded_records: number
   /** An identity column for which an inherited legacy mapping ignores the records' values. */
   replaced_identity: string | null
-  /** When this leader last found a new table with the old positions. A replay clears it. */
+  /** When it last found a new table with the old positions. A replay clears it. */
   table_replaced_at: number | null
   /** The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it. */
   time_zone: string | null
@@ -1482,6 +1488,8 @@ export interface FinishMigrationResult {
   draining: boolean
   /** If it is false, repeat the request. */
   finished: boolean
+  /** Where the topic messages are that a forced finish has not forwarded. */
+  kept: string[]
   /** The check of the old broker; null if it was forced, or all queues are rolled back. */
   switch_off: SwitchOff | null
 }
@@ -1574,7 +1582,7 @@ export interface FollowedQueue {
   messages_here: number | null
   messages_old: number | null
   name: string
-  /** Why its move cannot be created, turned or run. */
+  /** Why its move cannot be created, turned or run, or can lose or duplicate messages. */
   problem: string | null
   vhost: string
 }
@@ -1703,6 +1711,8 @@ export interface PolicyEffects {
   queues: QueueEffect[]
   /** The number of queues that a policy names, but skips. */
   skipped: number
+  /** The number of queues that have `stops_dead_lettering`. */
+  stop_dead_lettering: number
 }
 export interface QueueEffect {
   /** The most further messages that can be lost, for example to a TTL or a full dead-letter queue. */
@@ -1718,6 +1728,11 @@ export interface QueueEffect {
   replaced_policy: string | null
   /** Why a policy skips it. */
   skipped_because: string | null
+  /**
+   * The reasons for which messages are dead-lettered now, and may be deleted afterwards: `expired`,
+   * `maxlen`, `delivery_limit` or `rejected`.
+   */
+  stops_dead_lettering: string[]
   vhost: string
 }
 /** A section, object or field of a document that was not imported. */
