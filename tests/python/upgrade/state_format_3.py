@@ -408,6 +408,9 @@ def bridges(site, name):
             (b"before", "bridge"),
             (b"after", "bridge"),
         ]
+        # Since 0.5, the bridge that forwards it now also records where it sent it.
+        path = got[0].headers["x-isthmus-path"].split(",")
+        got[0].headers["x-isthmus-path"] = ",".join(it for it in path if not it.startswith(">"))
         return seen(got[:1])
 
     return read
