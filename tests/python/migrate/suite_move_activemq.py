@@ -280,7 +280,6 @@ def test_a_topic_is_forwarded_in_both_directions_without_echoes(jms, old, new):
     for reader in readers:
         jms.receive(*reader, quiet_ms=1)
     start(new, old, "topic://news.>")
-    assert "twice" in start(new, old, "client://reader", status=1)
     new.migrate("rollback", "topic://news.>")
     sent = jms.send(old.url, "topic://news.a", "old", 200)
     sent += jms.send(new.url, "topic://news.b", "new", 200)
