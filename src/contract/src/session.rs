@@ -101,6 +101,12 @@ pub trait Session: Send {
         false
     }
 
+    /// How much longer the closed session's socket must stay open, because its client would not
+    /// notice an earlier close.
+    fn close_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether the closed session's client keeps publishing, and has never asked for confirms or
     /// messages. It may never read, so its socket is reset at once.
     fn ignores_close(&self) -> bool {

@@ -1,9 +1,13 @@
 """Advisories, Jolokia and destination policies through a standby, before and after a failover."""
 
+import time
+
 import pytest
 
 from cluster import Cluster
+from distant import replica_of
 from helpers import eventually
+from rawopenwire import OpenWire
 from rawstomp import Stomp
 from test_advisories import ADVISORY, advisory
 from test_jolokia import QUEUE, fetch, jolokia
@@ -53,3 +57,14 @@ def test_a_failover_keeps_last_values_copies_and_advisories(tmp_path):
         with Stomp(standby.ports["any"]) as client:
             client.subscribe("/queue/prices")
             assert [client.read("MESSAGE").body for _ in range(2)] == [b"a2", b"b2"]
+
+
+def test_a_reconnecting_client_has_time_to_restore_its_state_before_a_refusal(tmp_path):
+    """ActiveMQ's failover transport ignores an earlier close, and then never reconnects."""
+    with Cluster(tmp_path) as cluster, replica_of(cluster) as replica:
+        replica.start()
+        with OpenWire(replica.ports["any"]) as client:
+            started = time.monotonic()
+            with pytest.raises(EOFError):
+                client.login(failover=True)
+            assert time.monotonic() - started >= 0.45

@@ -27,6 +27,10 @@ const KEEP_ALIVE_MIN: Duration = Duration::from_millis(50);
 /// turned off its own, a failed write shows that it is gone.
 const IDLE_KEEP_ALIVE_MAX: Duration = Duration::from_secs(30);
 
+/// The time that a failover client gets to restore its sessions and consumers. ActiveMQ's ignores a
+/// close until it has sent them, and if it only consumes, it then never reconnects.
+const RESTORE_TIME: Duration = Duration::from_millis(500);
+
 /// How far the conversation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -61,6 +65,8 @@ pub(super) struct Peer {
     keep_alive: HeartbeatTimer,
     /// When the login must be done.
     deadline: Time,
+    /// Until when it may be restoring its state; see [`RESTORE_TIME`].
+    pub(super) restores_until: Time,
     /// Set while it waits to log in, beyond the deadline.
     idle_slot: Option<IdleSlot>,
 }
@@ -78,6 +84,7 @@ impl Peer {
             idle: IdleTimer::new(now),
             keep_alive: HeartbeatTimer::new(),
             deadline: now + connect_timeout,
+            restores_until: now,
             idle_slot: None,
         }
     }
@@ -140,6 +147,7 @@ impl OpenWireSession {
             out.put_bytes(Some(&options));
         });
         self.write_broker_info();
+        self.peer.restores_until = self.now + RESTORE_TIME;
         self.phase = Phase::Connecting;
         Ok(())
     }
@@ -191,6 +199,7 @@ impl OpenWireSession {
         properties.retain(|(name, _)| name != "connection_id");
         properties.push(("connection_id".to_owned(), id));
         self.failover.connect(info);
+        self.peer.restores_until = if info.reconnects { self.now + RESTORE_TIME } else { self.now };
         if self.peer.idle_slot.take().is_some() {
             self.peer.deadline = self.now + HANDSHAKE_GRACE.max(self.config.connect_timeout);
         }

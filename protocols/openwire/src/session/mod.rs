@@ -28,6 +28,7 @@ mod xa;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::Context;
+use std::time::Duration;
 
 use isthmus_contract::{
     ChannelPermit, ChannelQuota, Command as BrokerCommand, Description, Event, Input, Outbox,
@@ -201,6 +202,10 @@ impl Session for OpenWireSession {
     fn lets_client_hang_up(&self) -> bool {
         // A client that sees the end of the stream reports that instead of the exception before it.
         self.peer.version > 0 && self.close_reason.is_some()
+    }
+
+    fn close_delay(&self) -> Duration {
+        if self.eof { Duration::ZERO } else { self.peer.restores_until.since(self.now) }
     }
 
     fn close_reason(&self) -> Option<&str> {

@@ -152,9 +152,10 @@ impl Connection {
                 return Ok(Poll::Ready(()));
             }
             self.goodbye = Goodbye::Ending;
-            if self.session.lets_client_hang_up() {
+            let wait = self.time_to_answer();
+            if !wait.is_zero() {
                 self.goodbye = Goodbye::Answering;
-                self.set_timer(Instant::now() + GOODBYE);
+                self.set_timer(Instant::now() + wait);
             }
         }
         if self.goodbye == Goodbye::Answering {
@@ -188,7 +189,7 @@ impl Connection {
                 self.eof = true;
                 return Poll::Ready(());
             };
-            if !self.session.lets_client_hang_up() || self.is_timer_over(cx) {
+            if self.time_to_answer().is_zero() || self.is_timer_over(cx) {
                 return Poll::Ready(());
             }
             if !read && !written {
@@ -197,6 +198,11 @@ impl Connection {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// How long the stream stays open after the session has closed.
+    fn time_to_answer(&self) -> Duration {
+        if self.session.lets_client_hang_up() { GOODBYE } else { self.session.close_delay() }
     }
 
     /// Reads and discards until the client closes the connection, or a publisher sends too late.
