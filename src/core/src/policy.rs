@@ -42,7 +42,7 @@ pub(crate) use self::names::{durable_queue, is_valid_target};
 pub use self::needs::{Need, Subject};
 use self::queue_types::SkippedTypes;
 pub use self::retry::{Retry, RetryType};
-pub use self::topic_moves::TopicMoves;
+pub use self::topic_moves::{CopiedQueues, Subscribed, TopicMoves};
 pub use isthmus_pattern::{NameSet, Names};
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.

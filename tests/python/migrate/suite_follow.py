@@ -251,6 +251,23 @@ def test_a_replaced_subscription_is_not_fed_by_the_old_one(tmp_path, topic, sele
             new.migrate("finish")
 
 
+def test_a_replaced_subscription_misses_none_of_its_first_messages(tmp_path):
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", DIALECT) as new:
+        port = new.ports["any"]
+        with billing(old.stomp_port, "a", selector="kind = 0"):
+            start(old, new)
+            wait_prepared(new, "topic://a")
+        with billing(port, "a", selector="kind = 0"):
+            wait_row(Client(new.ports), "client://billing", direction="here")
+        # Every second subscription is the moved one again.
+        for first, selector in enumerate(["kind IS NULL", "kind = 0", "other IS NULL", "kind = 0"]):
+            with billing(port, "a", selector=selector) as subscriber:
+                if "NULL" in selector:
+                    send(port, "/topic/a", numbers(3, first * 3))
+                    assert read(subscriber, 3) == numbers(3, first * 3)
+                assert subscriber.reads_nothing(6)
+
+
 def test_a_subscription_that_was_replaced_at_activemq_keeps_its_backlog(tmp_path):
     with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", DIALECT) as new:
         api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])

@@ -4,24 +4,65 @@
 //! and other moves bring those here. So a message that has been or will be published there must not
 //! enter the same queues directly.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use isthmus_model::jms::SUBSCRIBED_TOPICS;
+use isthmus_model::{QueueDef, SettingKey, SettingKind, Table, Value, binding};
 
 use crate::Settings;
 
 const NAME: &str = "migration/topics";
-const FIELDS: [&str; 4] = ["moved", "awaited", "relays", "closed"];
+const COPIES: [&str; 2] = ["moved", "awaited"];
+const RELAYS: [&str; 2] = ["relays", "closed"];
+
+/// What a durable subscription at the old broker receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscribed {
+    topics: Vec<String>,
+    selector: String,
+}
+
+impl Subscribed {
+    /// `topics` are written as in the arguments of a subscription's queue.
+    pub fn new(topics: Vec<String>, selector: Option<&str>) -> Subscribed {
+        Subscribed { topics, selector: selector.unwrap_or_default().trim().to_owned() }
+    }
+
+    /// Whether `queue` holds a subscription with other topics or another selector.
+    pub fn is_replaced_in(&self, queue: &QueueDef) -> bool {
+        let Some(Value::List(topics)) = queue.arguments.get(SUBSCRIBED_TOPICS) else {
+            return false;
+        };
+        let selector = queue.arguments.get(binding::SELECTOR).and_then(Value::as_str);
+        !topics.iter().filter_map(Value::as_str).eq(&self.topics)
+            || selector.unwrap_or_default().trim() != self.selector
+    }
+
+    /// A list of the selector and the topics.
+    fn to_value(&self) -> Value {
+        let texts = std::iter::once(&self.selector).chain(&self.topics);
+        Value::List(texts.cloned().map(Value::String).collect())
+    }
+
+    fn read(value: &Value) -> Option<Subscribed> {
+        let Value::List(texts) = value else { return None };
+        let mut texts = texts.iter().filter_map(Value::as_str).map(str::to_owned);
+        Some(Subscribed { selector: texts.next()?, topics: texts.collect() })
+    }
+}
+
+/// Queues by name. That of a durable subscription counts only while it holds the same subscription.
+pub type CopiedQueues = BTreeMap<Arc<str>, Option<Subscribed>>;
 
 /// The queues of one virtual host that the moves of JMS topics concern. The leader stores it as a
 /// setting, which no user can write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicMoves {
     /// Those whose copies another move brings from the old broker.
-    pub moved: BTreeSet<Arc<str>>,
+    pub moved: CopiedQueues,
     /// Those whose copies wait at the old broker for such a move.
-    pub awaited: BTreeSet<Arc<str>>,
+    pub awaited: CopiedQueues,
     /// Those whose messages are published at the old broker.
     pub relays: BTreeSet<Arc<str>>,
     /// The relays that are about to be deleted, and take no more messages.
@@ -41,7 +82,13 @@ impl TopicMoves {
 
     /// Reads the value of its setting.
     pub fn read(table: &Table) -> TopicMoves {
-        let [moved, awaited, relays, closed] = FIELDS.map(|field| match table.get(field) {
+        let [moved, awaited] = COPIES.map(|field| match table.get(field) {
+            Some(Value::Map(all)) => {
+                all.0.iter().map(|(name, it)| (Arc::from(&**name), Subscribed::read(it))).collect()
+            }
+            _ => CopiedQueues::new(),
+        });
+        let [relays, closed] = RELAYS.map(|field| match table.get(field) {
             Some(Value::List(all)) => all.iter().filter_map(Value::as_str).map(Arc::from).collect(),
             _ => BTreeSet::new(),
         });
@@ -50,15 +97,24 @@ impl TopicMoves {
 
     /// The value of its setting.
     pub fn to_table(&self) -> Table {
-        let lists = [&self.moved, &self.awaited, &self.relays, &self.closed].map(|names| {
+        let value = |it: &Option<Subscribed>| it.as_ref().map_or(Value::Null, Subscribed::to_value);
+        let copies = [&self.moved, &self.awaited].map(|queues| {
+            Value::Map(Table(
+                queues.iter().map(|(name, it)| (name.to_string(), value(it))).collect(),
+            ))
+        });
+        let relays = [&self.relays, &self.closed].map(|names| {
             Value::List(names.iter().map(|it| Value::String(it.to_string())).collect())
         });
-        Table(FIELDS.map(str::to_owned).into_iter().zip(lists).collect())
+        let fields = COPIES.into_iter().zip(copies).chain(RELAYS.into_iter().zip(relays));
+        Table(fields.map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
     /// Whether the old broker has the queue's copy of each message that is published there.
-    pub fn has_copies_for(&self, queue: &str) -> bool {
-        self.moved.contains(queue) || self.awaited.contains(queue)
+    pub fn has_copies_for(&self, queue: &QueueDef) -> bool {
+        let mut found =
+            [&self.moved, &self.awaited].into_iter().filter_map(|it| it.get(&queue.name));
+        found.any(|old| old.as_ref().is_none_or(|old| !old.is_replaced_in(queue)))
     }
 
     /// Those of all virtual hosts.

@@ -65,7 +65,8 @@ impl Router<'_> {
         let name = |id: &QueueId| self.queues.get(*id).map_or("", |queue| &*queue.def.name);
         queues.retain(|id| !moves.closed.contains(name(id)));
         if has_come_from_there || queues.iter().any(|id| moves.relays.contains(name(id))) {
-            queues.retain(|id| !moves.has_copies_for(name(id)));
+            queues
+                .retain(|id| self.queues.get(*id).is_none_or(|it| !moves.has_copies_for(&it.def)));
         }
     }
 

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use isthmus_api::migrations::OldSubscription;
 use isthmus_broker::Topology;
-use isthmus_contract::jms::{Destination, Kind, Subscription};
+use isthmus_broker::policy::Subscribed;
+use isthmus_contract::jms::{Destination, Kind};
 use isthmus_model::CommandError;
 use isthmus_openwire::client::Consumer;
 
@@ -22,18 +23,20 @@ fn is_same_selector(one: Option<&str>, other: Option<&str>) -> bool {
     one.unwrap_or_default().trim() == other.unwrap_or_default().trim()
 }
 
+/// What a subscription at ActiveMQ receives; `None` if its topic is not valid here.
+pub(super) fn subscribed(topic: &str, selector: Option<&str>) -> Option<Subscribed> {
+    let topics = Destination::parse_list(topic, Kind::Topic).ok()?;
+    Some(Subscribed::new(topics.iter().map(Destination::reply_to).collect(), selector))
+}
+
 /// Whether `queue` holds a subscription with other topics or another selector.
 fn differs(topology: &Topology, vhost: &str, queue: &str, old: (&str, Option<&str>)) -> bool {
-    let found = topology.queue(vhost, queue).ok();
-    let found = found.and_then(|it| Subscription::from_arguments(&it.def.arguments));
-    let (Some(found), Ok(topics)) = (found, Destination::parse_list(old.0, Kind::Topic)) else {
-        return false;
-    };
-    found.topics != topics || !is_same_selector(found.selector.as_deref(), old.1)
+    let found = topology.queue(vhost, queue).ok().zip(subscribed(old.0, old.1));
+    found.is_some_and(|(queue, old)| old.is_replaced_in(&queue.def))
 }
 
 /// Whether the subscription that a move reads with `from` was replaced in `queue`.
-pub(super) fn is_replaced(topology: &Topology, vhost: &str, from: &Consumer, queue: &str) -> bool {
+fn is_replaced(topology: &Topology, vhost: &str, from: &Consumer, queue: &str) -> bool {
     differs(topology, vhost, queue, (&from.destination, from.selector.as_deref()))
 }
 

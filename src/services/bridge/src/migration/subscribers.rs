@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use isthmus_api::migrations::OldSubscription;
 use isthmus_broker::FORMAT_6;
-use isthmus_broker::policy::TopicMoves;
+use isthmus_broker::policy::{CopiedQueues, TopicMoves};
 use isthmus_contract::jms::{Setup, Step, SubscriptionName, TOPIC_EXCHANGE};
 use isthmus_model::internal::{MQTT_SHARED_PREFIX, STOMP_SUBSCRIPTION_PREFIX};
 use isthmus_model::{
@@ -16,7 +16,6 @@ use isthmus_model::{
 };
 
 use super::actions::Acting;
-use super::follow::topology;
 use super::{Kind, Move, bridge_name, replaced, topics};
 use crate::definition::migration::IS_ROLLBACK;
 use crate::definition::{Definition, Input, JmsSource};
@@ -164,9 +163,8 @@ impl Bridges {
         let (of_topics, others): (Vec<_>, Vec<_>) =
             self.jms_moves(vhost).into_iter().partition(is_jms_topic);
         let (mut new, mut plain) =
-            (TopicMoves { moved: BTreeSet::new(), ..old.clone() }, Vec::new());
+            (TopicMoves { moved: CopiedQueues::new(), ..old.clone() }, Vec::new());
         change(&mut new);
-        let topology = topology(&self.shared).await?;
         for each in &others {
             // The messages of another broker's topic would never come through this move.
             let is_foreign = |topic: &&Definition| topic.shown("src-uri") != each.shown("src-uri");
@@ -181,24 +179,24 @@ impl Bridges {
                 }
                 _ if foreign.any(|topic| overlap(topic, each)) => {}
                 Input::OpenWire(_, JmsSource::Queue(from)) => {
-                    new.moved.insert(from.destination.as_str().into());
+                    new.moved.insert(from.destination.as_str().into(), None);
                 }
                 Input::OpenWire(_, JmsSource::Subscriptions { consumers, .. }) => {
-                    let all =
-                        consumers.iter().filter_map(|(from, it)| Some((from, it.as_deref()?)));
-                    let fed =
-                        all.filter(|(from, it)| !replaced::is_replaced(&topology, vhost, from, it));
-                    new.moved.extend(fed.map(|(_, queue)| Arc::from(queue)));
+                    new.moved.extend(consumers.iter().filter_map(|(from, queue)| {
+                        let old = replaced::subscribed(&from.destination, from.selector.as_deref());
+                        Some((Arc::from(queue.as_deref()?), old))
+                    }));
                 }
                 _ => {}
             }
         }
-        new.moved.extend(self.bound_by_policy(vhost, plain).await?);
+        let bound = self.bound_by_policy(vhost, plain).await?;
+        new.moved.extend(bound.into_iter().map(|queue| (queue, None)));
         let names = of_topics.iter().filter_map(|it| Some(it.migration.as_ref()?.name.as_str()));
         new.relays = names.map(relay).collect();
         new.closed.retain(|it| new.relays.contains(it));
         let has_ended = new.relays.is_empty() && !old.relays.is_empty();
-        new.awaited.retain(|queue| !has_ended && !new.moved.contains(queue));
+        new.awaited.retain(|queue, old| !has_ended && new.moved.get(queue) != Some(old));
         if new == old {
             return Ok(());
         }
@@ -226,7 +224,11 @@ impl Bridges {
         hold: Hold,
         subscriptions: &[OldSubscription],
     ) -> Result<(), CommandError> {
-        let queues: Vec<_> = subscriptions.iter().filter_map(queues_of).flatten().collect();
+        let mut queues = CopiedQueues::new();
+        for old in subscriptions {
+            let subscribed = replaced::subscribed(&old.topic, Some(&old.selector));
+            queues.extend(queues_of(old).into_iter().flatten().map(|it| (it, subscribed.clone())));
+        }
         let change = move |moves: &mut TopicMoves| {
             if hold == Hold::Followed {
                 moves.awaited.clear();

@@ -283,7 +283,9 @@ impl Step<'_> {
         let (ended, alike): (Vec<_>, Vec<_>) = (subscriptions.iter().cloned())
             .partition(|old| replaced::is_old_replaced(&topology, &migration.vhost, old));
         if migration.is_activemq && self.old.is_some() {
-            self.bridges.hold_subscriptions(&migration.vhost, Hold::Followed, &alike).await?;
+            self.bridges
+                .hold_subscriptions(&migration.vhost, Hold::Followed, subscriptions)
+                .await?;
         }
         let policies = hazards::policies(shared).await?;
         let sources = local::sources(shared, &topology, &keys, subscriptions).await?;
