@@ -156,6 +156,27 @@ def test_a_preview_reports_lost_dead_lettering(isthmus, cli, name, limit, reason
     assert preview(f"update {name} consumer-timeout=600000") == (0, [])
 
 
+def test_a_preview_follows_the_alternate_of_a_dead_letter_exchange(isthmus, cli, name) -> None:
+    def preview(command: str) -> list:
+        effects = cli.json(f"policies {command} --dry-run")
+        return [(it["name"], it["at_risk"], it["stops_dead_lettering"]) for it in effects.get("effects", effects)["queues"]]
+
+    for exchange, kind in ("dead", "direct"), ("rest", "fanout"), ("other", "fanout"):
+        api(isthmus, "PUT", f"exchanges/%2F/{name}-{exchange}", {"type": kind, "durable": True})
+    for queue in "rest", "other":
+        fill(isthmus, f"{name}-{queue}", 0)
+        api(isthmus, "POST", f"bindings/%2F/e/{name}-{queue}/q/{name}-{queue}", {})
+    cli(f"policies create {name} ^{name}$ message-ttl=600000 dead-letter-exchange={name}-dead --apply-to queues")
+    fill(isthmus, name, 5)
+    create = f"create {name}-rest ^{name}-dead$ alternate-exchange={name}-rest --apply-to exchanges"
+    assert preview(create) == []
+    cli(f"policies {create}")
+    lost = [(name, 5, ["expired", "rejected"])]
+    assert preview(f"delete {name}-rest") == lost
+    assert preview(f"update {name}-rest alternate-exchange=misspelt") == lost
+    assert preview(f"update {name}-rest alternate-exchange={name}-other") == []
+
+
 @pytest.mark.parametrize("count", [0, 5])
 def test_a_retry_queue_does_not_lose_its_target_unnoticed(isthmus, cli, name, tmp_path, count) -> None:
     api(isthmus, "PUT", f"queues/%2F/{name}", {"durable": True, "arguments": {"x-message-ttl": 600_000}})

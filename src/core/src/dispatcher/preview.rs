@@ -9,6 +9,7 @@ use super::Dispatcher;
 use super::queues::Queue;
 use crate::Ledger;
 use crate::policy::{Effective, durable_queue};
+use crate::topology::Topology;
 
 /// Only a binding that matches every routing key matches this one.
 const UNBOUND_KEY: &str = "\0.\0.\0.\0.\0.\0.\0.\0";
@@ -66,6 +67,38 @@ fn excess((messages, bytes): (u64, u64), length_max: Option<u64>, bytes_max: Opt
     messages.saturating_sub(length_max.into_iter().chain(fitting).min().unwrap_or(messages))
 }
 
+/// The reasons whose dead-letter target is removed or changed, if the new route may not keep messages.
+fn lost_dead_lettering(
+    queue: &Queue,
+    old: (&Effective, &QueueOptions),
+    new: (&Effective, &QueueOptions),
+    is_rerouted: bool,
+) -> Vec<DeathReason> {
+    let after = new.1;
+    let has_limit = after.overflow == Overflow::DropHead
+        && (after.length_max.is_some() || after.bytes_max.is_some());
+    let possible = [
+        (DeathReason::Expired, after.message_ttl_ms.is_some() || queue.can_expire),
+        (DeathReason::MaxLength, has_limit),
+        (DeathReason::DeliveryLimit, after.delivery_limit.is_some()),
+        (DeathReason::Rejected, true),
+    ];
+    let is_lost = |reason: DeathReason| {
+        let [was, is] = [old, new].map(|(policies, options)| {
+            let key = &options.dead_letter_routing_key;
+            let exchange = options.dead_letter_exchange.as_ref().map(|name| (name, key));
+            // A named queue is created on demand, so only what it accepts matters.
+            let named = queue.dead_letter_template_in(policies, reason);
+            let takes_all = policies.definition().is_some_and(|it| !it.discards_non_persistent);
+            (exchange, named.map(|_| takes_all))
+        });
+        let is_kept = is.1 >= was.1 && (is.0 == was.0 && !is_rerouted || was.0.is_none());
+        !is_kept && is.1 != Some(true)
+    };
+    let possible = possible.into_iter().filter_map(|(reason, is)| is.then_some(reason));
+    possible.filter(|reason| is_lost(*reason)).collect()
+}
+
 impl Dispatcher {
     /// `None` if the queue does not exist.
     pub fn room_of(&self, id: QueueId) -> Option<Room> {
@@ -91,12 +124,14 @@ impl Dispatcher {
         queue.room_with(&policies.options_with(&queue.def, queue.attributes().map(|set| &**set)))
     }
 
-    /// What happens if the policies of a queue change from `old` to `new`.
+    /// What happens if the policies of a queue change from `old` to `new`. `rerouted` is the topology
+    /// afterwards, if alternate exchanges change too.
     pub fn policy_impact(
         &self,
         ledger: &Ledger,
         id: QueueId,
         (old, new): (&Effective, &Effective),
+        rerouted: Option<&Topology>,
     ) -> PolicyImpact {
         let Some(queue) = self.queues.get(id).filter(|queue| queue.delays.is_none()) else {
             return PolicyImpact::default();
@@ -143,7 +178,15 @@ impl Dispatcher {
             Some(_) => hidden,
             None => excess((rest + hidden, 0), length_max, None),
         };
-        let stops_dead_lettering = self.lost_dead_lettering(queue, (old, &before), (new, &after));
+        let route = self.dead_letter_route(rerouted.unwrap_or(self.topology()), queue, &after);
+        let stops_dead_lettering = match &route {
+            (targets, true) if !targets.is_empty() => Vec::new(),
+            _ => {
+                let current = self.dead_letter_route(self.topology(), queue, &before);
+                let is_rerouted = !current.0.is_empty() && current != route;
+                lost_dead_lettering(queue, (old, &before), (new, &after), is_rerouted)
+            }
+        };
         // Only consumers decide about rejections. The other reasons can affect every message.
         let (at_risk, later) =
             match stops_dead_lettering.iter().any(|reason| *reason != DeathReason::Rejected) {
@@ -152,7 +195,7 @@ impl Dispatcher {
             };
         let impact = PolicyImpact { stops_dead_lettering, ..PolicyImpact::default() };
         let named = queue.dead_letter_template_in(new, DeathReason::MaxLength);
-        let (mut targets, is_certain) = self.dead_letter_route(queue, &after);
+        let (mut targets, is_certain) = route;
         if targets.is_empty() || !is_certain {
             targets.extend(named.map(|template| Arc::<str>::from(template.fill(&queue.def))));
         }
@@ -173,46 +216,16 @@ impl Dispatcher {
         }
     }
 
-    /// The reasons whose dead-letter target is removed, or replaced by one that may not keep messages.
-    fn lost_dead_lettering(
-        &self,
-        queue: &Queue,
-        old: (&Effective, &QueueOptions),
-        new: (&Effective, &QueueOptions),
-    ) -> Vec<DeathReason> {
-        let after = new.1;
-        let has_limit = after.overflow == Overflow::DropHead
-            && (after.length_max.is_some() || after.bytes_max.is_some());
-        let possible = [
-            (DeathReason::Expired, after.message_ttl_ms.is_some() || queue.can_expire),
-            (DeathReason::MaxLength, has_limit),
-            (DeathReason::DeliveryLimit, after.delivery_limit.is_some()),
-            (DeathReason::Rejected, true),
-        ];
-        let is_lost = |reason: DeathReason| {
-            let [was, is] = [old, new].map(|(policies, options)| {
-                let key = &options.dead_letter_routing_key;
-                let exchange = options.dead_letter_exchange.as_ref().map(|name| (name, key));
-                // A named queue is created on demand, so only what it accepts matters.
-                let named = queue.dead_letter_template_in(policies, reason);
-                let takes_all = policies.definition().is_some_and(|it| !it.discards_non_persistent);
-                (exchange, named.map(|_| takes_all))
-            });
-            let is_kept = is.1 >= was.1 && (is.0 == was.0 || was.0.is_none());
-            !is_kept && is.1 != Some(true) && {
-                let (targets, is_certain) = self.dead_letter_route(queue, after);
-                targets.is_empty() || !is_certain
-            }
-        };
-        let possible = possible.into_iter().filter_map(|(reason, is)| is.then_some(reason));
-        possible.filter(|reason| is_lost(*reason)).collect()
-    }
-
     /// The other queues that the dead-letter exchange routes to, and whether that holds for every
     /// message.
-    fn dead_letter_route(&self, queue: &Queue, options: &QueueOptions) -> (Vec<Arc<str>>, bool) {
+    fn dead_letter_route(
+        &self,
+        topology: &Topology,
+        queue: &Queue,
+        options: &QueueOptions,
+    ) -> (Vec<Arc<str>>, bool) {
         let Some(exchange) = &options.dead_letter_exchange else { return (Vec::new(), true) };
-        let (topology, vhost) = (self.topology(), &queue.vhost);
+        let vhost = &queue.vhost;
         let route = |key: &str| -> Option<Vec<Arc<str>>> {
             let (mut headers, mut ids) = (Table::default, Vec::new());
             topology.route(vhost, exchange, &[key], &mut headers, &mut ids).ok()?;

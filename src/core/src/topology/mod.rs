@@ -493,7 +493,7 @@ impl Topology {
 
     /// Lets messages that follow no binding of an exchange go to `alternate`, where its
     /// declaration does not say where. The default exchange has none.
-    pub(crate) fn set_policy_alternate(
+    pub fn set_policy_alternate(
         &mut self,
         vhost: &str,
         exchange: &str,

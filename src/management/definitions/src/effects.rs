@@ -84,11 +84,23 @@ fn why_skipped(key: &SettingKey, policy: &Policy, def: &QueueDef) -> String {
     }
 }
 
-/// Also returns the policies after the changes.
+/// What applies after the changes.
+struct After {
+    policies: Policies,
+    /// Only if alternate exchanges change.
+    rerouted: Option<Arc<Topology>>,
+}
+
+fn check_time(deadline: Instant) -> Result<(), Error> {
+    let why = "matching the patterns against all names takes too long; patterns without \
+               look-around and back-references are faster";
+    if Instant::now() > deadline { Err(Error::Invalid(why.to_owned())) } else { Ok(()) }
+}
+
 fn concerned(
     (topology, settings, before): (&Topology, &Settings, &Policies),
     mut changes: BTreeMap<SettingKey, Option<Arc<Table>>>,
-) -> Result<(Vec<Concerned>, Policies), Error> {
+) -> Result<(Vec<Concerned>, After), Error> {
     let deadline = Instant::now() + TIME_MAX;
     changes.retain(|key, table| settings.get(key) != table.as_ref());
     let (mut after, mut new) = (before.clone(), Vec::new());
@@ -101,14 +113,20 @@ fn concerned(
         }
     }
     let table_after = |key: &SettingKey| changes.get(key).map_or(settings.get(key), Option::as_ref);
-    let mut all = Vec::new();
+    let (mut all, mut rerouted) = (Vec::new(), None);
     for vhost in BTreeSet::from_iter(changes.keys().map(|key| &key.vhost)) {
-        for queue in topology.queues(vhost).unwrap_or_default() {
-            if Instant::now() > deadline {
-                let why = "matching the patterns against all names takes too long; patterns \
-                           without look-around and back-references are faster";
-                return Err(Error::Invalid(why.to_owned()));
+        let mut is_rerouted = false;
+        for exchange in topology.exchanges(vhost).unwrap_or_default() {
+            check_time(deadline)?;
+            let [old, new] = [before, &after].map(|all| all.of_exchange(vhost, &exchange.name));
+            if old.alternate_exchange() != new.alternate_exchange() {
+                is_rerouted = true;
+                let changed = rerouted.get_or_insert_with(|| topology.clone());
+                changed.set_policy_alternate(vhost, &exchange.name, new.alternate_exchange());
             }
+        }
+        for queue in topology.queues(vhost).unwrap_or_default() {
+            check_time(deadline)?;
             let def = &*queue.def;
             let policies = [before, &after].map(|all| all.of_queue(vhost, def));
             let skipping = new.iter().find(|(key, policy, alone)| {
@@ -120,7 +138,9 @@ fn concerned(
                 &effective_definition(settings, vhost, &policies[0]),
                 &joined(&table_after, vhost, &policies[1]),
             );
-            if keys.is_empty() && skipping.is_none() {
+            let may_be_rerouted =
+                is_rerouted && policies[1].options(def).dead_letter_exchange.is_some();
+            if keys.is_empty() && skipping.is_none() && !may_be_rerouted {
                 continue;
             }
             let [old, new] = policies.each_ref().map(Effective::names);
@@ -137,7 +157,7 @@ fn concerned(
             all.push(Concerned { id: queue.id, policies, effect });
         }
     }
-    Ok((all, after))
+    Ok((all, After { policies: after, rerouted: rerouted.map(Arc::new) }))
 }
 
 /// The room of dead-letter targets, by virtual host and name.
@@ -184,17 +204,24 @@ impl Definitions {
             let ((mut rest, after), mut impacts) = (blocking(finding).await??, Vec::new());
             while !rest.is_empty() {
                 let slice = rest.split_off(rest.len().saturating_sub(SLICE));
+                let rerouted = after.rerouted.clone();
                 let measured = self.inspect(move |leader| {
+                    let (dispatcher, ledger) = (leader.dispatcher(), leader.ledger());
                     let measure = |Concerned { id, policies: [old, new], effect }| {
                         let impact =
-                            leader.dispatcher().policy_impact(leader.ledger(), id, (&old, &new));
+                            dispatcher.policy_impact(ledger, id, (&old, &new), rerouted.as_deref());
                         (effect, impact)
                     };
                     Vec::from_iter(slice.into_iter().map(measure))
                 });
                 impacts.append(&mut measured.await?);
             }
-            let matching = move || (targets(&impacts, &topology, &after), impacts);
+            impacts.retain(|(effect, impact)| {
+                !effect.keys.is_empty()
+                    || effect.skipped_because.is_some()
+                    || !impact.stops_dead_lettering.is_empty()
+            });
+            let matching = move || (targets(&impacts, &topology, &after.policies), impacts);
             let ((mut rest, impacts), mut rooms) = (blocking(matching).await?, Rooms::new());
             while !rest.is_empty() {
                 let slice = rest.split_off(rest.len().saturating_sub(SLICE));
