@@ -5,19 +5,19 @@ pub(crate) mod aws;
 mod standby;
 
 use std::fs;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use bytes::Bytes;
-use isthmus_admin::{Api, DefinitionsFile, FileOptions, FileRole};
+use isthmus_admin::{Api, DefinitionsFile, FileOptions, FileOutcome, FileRole};
 use isthmus_cli::complain;
 use isthmus_definitions::{Document, LeftOut, paused_kind, preview};
 
 pub(crate) use self::standby::with_route;
 use crate::config::Config;
 use crate::data_dir::has_started;
-use crate::source::Start;
+use crate::source::{Start, new_items_error};
 
 /// How many definitions that were left out are logged one by one.
 const LOGGED_MAX: usize = 100;
@@ -32,11 +32,11 @@ struct File {
     /// Its path.
     file: String,
     json: Bytes,
-    role: FileRole,
-    starts_bridges: bool,
-    node: u16,
+    options: FileOptions,
     read_at: Instant,
-    is_done: AtomicBool,
+    data_dir: PathBuf,
+    /// Set once a leader has handled it, with the reason if it has refused it.
+    objection: OnceLock<Option<String>>,
 }
 
 /// The definitions cannot be imported.
@@ -87,7 +87,7 @@ impl Definitions {
     /// Logs what a new broker would skip, and prints the flags that it would disable.
     pub(crate) fn log_preview(&self, config: &Config) {
         // A plan has its own report.
-        let files = self.0.iter().filter(|file| file.role == FileRole::File);
+        let files = self.0.iter().filter(|file| file.options.role == FileRole::File);
         files.for_each(|file| file.log_preview(config));
     }
 
@@ -97,54 +97,96 @@ impl Definitions {
     /// If the broker is stopping or does not lead.
     pub(crate) async fn import(&self, api: &Api) -> Result<(), DefinitionsError> {
         for file in self.0.iter().filter(|file| !file.is_done()) {
-            let key = if file.role == FileRole::File { "definitions.file" } else { "source.path" };
+            let key = if file.options.role == FileRole::File {
+                "definitions.file"
+            } else {
+                "source.path"
+            };
             let failed = |why| DefinitionsError { key, file: file.file.clone(), why };
             let imported = api.import_file(&file.request()).await;
-            file.finish(imported.map_err(|error| failed(error.to_string()))?.as_deref());
+            file.finish(&imported.map_err(|error| failed(error.to_string()))?);
+            file.report(api);
         }
         Ok(())
+    }
+
+    /// Why the leader has refused those of the source.
+    pub(crate) fn objection(&self) -> Option<&str> {
+        self.0.iter().find_map(File::objection)
     }
 }
 
 impl File {
     fn new(config: &Config, path: &Path, json: Bytes, role: FileRole) -> File {
-        File {
-            file: path.display().to_string(),
-            json,
+        let options = FileOptions {
             role,
             starts_bridges: config.definitions.start_bridges,
             node: u16::try_from(config.cluster.node).unwrap_or(u16::MAX),
+            age_ms: 0,
+            open_items: None,
+            accepts_new_items: false,
+        };
+        File {
+            file: path.display().to_string(),
+            json,
+            options,
             read_at: Instant::now(),
-            is_done: AtomicBool::new(false),
+            data_dir: config.data_dir().to_owned(),
+            objection: OnceLock::new(),
         }
     }
 
     fn planned(config: &Config, start: &Start) -> File {
-        File::new(config, &start.record.path, start.definitions.clone(), start.role)
+        let mut file = File::new(config, &start.record.path, start.definitions.clone(), start.role);
+        file.options.open_items = Some(start.accepted.items.clone());
+        file.options.accepts_new_items = start.accepts_new_items;
+        file
     }
 
     fn request(&self) -> DefinitionsFile {
         let age_ms = self.read_at.elapsed().as_millis() as u64;
-        let options = FileOptions {
-            role: self.role,
-            starts_bridges: self.starts_bridges,
-            node: self.node,
-            age_ms,
-        };
-        DefinitionsFile { json: self.json.clone(), options }
+        DefinitionsFile {
+            json: self.json.clone(),
+            options: FileOptions { age_ms, ..self.options.clone() },
+        }
     }
 
     fn is_done(&self) -> bool {
-        self.is_done.load(Ordering::Relaxed)
+        self.objection.get().is_some()
     }
 
-    /// `left_out` is `None` if there was nothing to import.
-    fn finish(&self, left_out: Option<&[LeftOut]>) {
-        self.is_done.store(true, Ordering::Relaxed);
-        match left_out {
-            Some([]) => tracing::info!(file = self.file, "definitions imported"),
-            Some(left_out) => self.log(left_out),
-            None => tracing::info!(file = self.file, "no new definitions to import"),
+    fn objection(&self) -> Option<&str> {
+        self.objection.get()?.as_deref()
+    }
+
+    fn finish(&self, outcome: &FileOutcome) {
+        let mut objection = None;
+        match outcome {
+            FileOutcome::Imported(left_out) if left_out.is_empty() => {
+                tracing::info!(file = self.file, "definitions imported");
+            }
+            FileOutcome::Imported(left_out) => self.log(left_out),
+            FileOutcome::Skipped => {
+                tracing::info!(file = self.file, "no new definitions to import")
+            }
+            FileOutcome::HasNewItems => {
+                let error =
+                    new_items_error("the cluster's last import did not have them", &self.data_dir);
+                tracing::error!(
+                    file = self.file,
+                    error,
+                    "definitions not imported; keeping the existing ones"
+                );
+                objection = Some(error);
+            }
+        }
+        self.objection.get_or_init(|| objection);
+    }
+
+    /// Raises the finding for a refusal.
+    fn report(&self, api: &Api) {
+        if let Some(objection) = self.objection() {
+            api.set_source_error(Some(objection));
         }
     }
 

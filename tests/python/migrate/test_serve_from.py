@@ -1,6 +1,7 @@
 """Starting from another broker's configuration, with `--from` and in the image."""
 
 import base64
+import contextlib
 import hashlib
 import json
 import os
@@ -15,6 +16,7 @@ import pika
 import pytest
 
 from broker import LISTENERS, Broker, DidNotStart, binary
+from cluster import Cluster
 from helpers import eventually, get_all
 from node_cli import must, on_node
 from ports import Ports
@@ -319,6 +321,49 @@ def test_known_manual_items_stay_accepted_and_new_ones_can_be(tmp_path, ports):
             broker.start()
         conf.write_text(conf.read_text().replace("acl_flie", "acl_file"))
         broker.start()
+
+
+def test_a_restored_backup_accepts_no_new_items(tmp_path, ports):
+    def configure(text):
+        return write(tmp_path / "etc", {"activemq.xml": text.replace("PORT", str(ports[0]))})
+
+    with Planned(tmp_path / "data", configure(AUTHORIZED), ACCEPT) as broker:
+        before = access(broker)
+        must(broker, "backup", tmp_path / "backup")
+    with Planned(tmp_path / "backup", configure(AUTHORIZED.replace('read="', 'raed="')), ACCEPT) as restored:
+        assert access(restored) == before
+        eventually(lambda: "new manual or unsupported items" in str(reload_failures(restored)), 30)
+
+
+@pytest.mark.heavy
+def test_a_new_node_accepts_no_new_items(tmp_path):
+    def configure(number, text):
+        xml = text.replace("PORT", str(listeners[number - 1]))
+        return write(tmp_path / f"etc-{number}", {"activemq.xml": xml})
+
+    cluster = Cluster(tmp_path, ACCEPT)
+    listeners = cluster.ports.take(3)
+    cluster.own_settings = {number: {"source.path": configure(number, AUTHORIZED)} for number in (1, 2, 3)}
+    cluster.lay_out()
+    with contextlib.closing(cluster):
+        cluster.start_nodes(1, 2, 3)
+        leader, new = cluster.leader(), cluster.standby()
+        eventually(lambda: "definitions imported" in "".join(node.log() for node in cluster.running), 30)
+        eventually(lambda: on_node(leader, "users", "list")[0] == 0, 30)
+        before = access(leader)
+        assert before[1]
+        new.kill()
+        new.wipe()
+        configure(new.number, AUTHORIZED.replace('read="', 'raed="'))
+        new.start()
+        eventually(lambda: "new manual or unsupported items" in str(reload_failures(leader)), 60)
+        sighup(new)
+        assert access(leader) == before
+
+        (new.data_dir / "SOURCE_ITEMS").unlink()
+        sighup(new)
+        assert access(leader) != before
+        eventually(lambda: not reload_failures(leader), 30)
 
 
 class Image(Broker):

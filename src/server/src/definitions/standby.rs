@@ -10,9 +10,8 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use isthmus_admin::{Api, DefinitionsFile};
+use isthmus_admin::{Api, DefinitionsFile, FileOutcome};
 use isthmus_broker::Broker;
-use isthmus_definitions::LeftOut;
 
 use super::{Definitions, File};
 use crate::cluster::Clients;
@@ -28,8 +27,6 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Attempts between two warnings.
 const WARN_EVERY: u32 = 120;
 
-type Imported = Option<Vec<LeftOut>>;
-
 /// Adds the leader's route to the router for other nodes.
 pub(crate) fn with_route(router: &Router, api: &Arc<Api>) -> Router {
     let route = Router::new().route(PATH, post(import)).layer(DefaultBodyLimit::disable());
@@ -40,7 +37,7 @@ async fn import(
     State(api): State<Arc<Api>>,
     headers: HeaderMap,
     json: Bytes,
-) -> Result<Json<Imported>, (StatusCode, String)> {
+) -> Result<Json<FileOutcome>, (StatusCode, String)> {
     let failed = |why: String| (StatusCode::SERVICE_UNAVAILABLE, why);
     let options = headers.get(OPTIONS).map(|value| value.as_bytes()).unwrap_or_default();
     let options = serde_json::from_slice(options).map_err(|error| failed(error.to_string()))?;
@@ -76,7 +73,7 @@ impl Definitions {
                 if !api.has_local_admin() {
                     // An older leader cannot import it, so a changed file waits for the upgrade.
                     if file.request().is_imported(&broker.settings().borrow()) {
-                        file.finish(None);
+                        file.finish(&FileOutcome::Skipped);
                     }
                 } else if let Err(error) = send(file, &clients).await {
                     failures += 1;
@@ -94,6 +91,7 @@ impl Definitions {
                     tokio::time::sleep(RETRY).await;
                 }
             }
+            file.report(&api);
         }
     }
 }
@@ -108,6 +106,6 @@ async fn send(file: &File, clients: &Clients) -> io::Result<()> {
     if !head.status.is_success() {
         return Err(io::Error::other(String::from_utf8_lossy(&body)));
     }
-    file.finish(serde_json::from_slice::<Imported>(&body)?.as_deref());
+    file.finish(&serde_json::from_slice(&body)?);
     Ok(())
 }

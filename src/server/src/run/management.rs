@@ -83,6 +83,7 @@ impl Management {
         api.set_data_dir(config.data_dir().to_owned());
         if let Some(start) = &config.start {
             api.add_to_backups(crate::source::RECORD_FILE, start.record.to_bytes());
+            api.add_to_backups(crate::source::ITEMS_FILE, start.accepted.to_bytes());
             api.set_source_error(start.objection.as_deref());
         }
         if let Some(user) = test_mode::user(config) {

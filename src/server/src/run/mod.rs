@@ -315,6 +315,10 @@ impl Reloaded<'_> {
         } else {
             definitions.send_once(self.clients).await.map_err(|error| error.to_string())?;
         }
+        if let Some(objection) = definitions.objection() {
+            return Err(objection.to_owned());
+        }
+        self.api.add_to_backups(source::ITEMS_FILE, start.accepted.to_bytes());
         let data_dir = self.config.data_dir().to_owned();
         let remember = move || source::remember_items(Some(&start), &data_dir);
         tokio::task::spawn_blocking(remember).await.map_err(|error| error.to_string())

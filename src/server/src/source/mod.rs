@@ -17,6 +17,7 @@ use isthmus_migrate::{
 };
 
 use self::accepted::Accepted;
+pub(crate) use self::accepted::FILE as ITEMS_FILE;
 pub(crate) use self::record::FILE as RECORD_FILE;
 use self::record::Record;
 use crate::config::image::SUBDIRECTORY;
@@ -41,7 +42,10 @@ pub(crate) struct Start {
     pub(crate) default_user: Option<migrate::DefaultUser>,
     /// What differs from the source and needs attention.
     open_items: Vec<Item>,
-    accepted: Accepted,
+    /// Those of the previous plan if there is an `objection`.
+    pub(crate) accepted: Accepted,
+    /// Whether the operator has accepted the current items on a node that has started before.
+    pub(crate) accepts_new_items: bool,
     /// Why the definitions must not be imported.
     pub(crate) objection: Option<String>,
 }
@@ -85,8 +89,13 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
         plan.set("definitions.start_bridges", true);
     }
     let settings = plan.settings.to_string();
-    let accepted = Accepted::of(&plan.items, &settings, own.source.accept_manual_items);
-    let objection = check_new_items(&plan, &accepted, own.data_dir()).map_err(refused)?;
+    let now = Accepted::of(&plan.items, &settings, own.source.accept_manual_items);
+    let has_started = has_started(own.data_dir());
+    let last = now.previous(own.data_dir()).filter(|_| has_started);
+    let accepts_new_items = has_started && last.is_none();
+    let objection =
+        check_new_items(&plan, (&now, last.as_ref()), own.data_dir()).map_err(refused)?;
+    let accepted = last.filter(|_| objection.is_some()).unwrap_or(now);
     let layer = Some((record.path.clone(), settings.clone()));
     let config = Config::load_whole(&Sources { plan: layer, ..sources.clone() })?;
     let is_mirrored = plan.kind.is_some_and(Kind::mirrors_files);
@@ -104,6 +113,7 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
         default_user,
         open_items: plan.items,
         accepted,
+        accepts_new_items,
         objection,
     };
     Ok(Config { start: Some(start), ..config })
@@ -180,20 +190,27 @@ fn named(items: impl Iterator<Item = String>) -> Option<String> {
 ///
 /// # Errors
 /// If the settings have changed too: the previous definitions may rely on the previous ones.
-fn check_new_items(plan: &Plan, now: &Accepted, data_dir: &Path) -> Result<Option<String>, String> {
-    let Some(last) = now.previous(data_dir).filter(|_| has_started(data_dir)) else {
-        return Ok(None);
-    };
-    let new = plan.items.iter().filter(|item| now.adds(&last, item));
+fn check_new_items(
+    plan: &Plan,
+    (now, last): (&Accepted, Option<&Accepted>),
+    data_dir: &Path,
+) -> Result<Option<String>, String> {
+    let Some(last) = last else { return Ok(None) };
+    let new = plan.items.iter().filter(|item| now.adds(last, item));
     let Some(items) = named(new.map(|it| format!("{:?} ({})", it.subject, it.origin))) else {
         return Ok(None);
     };
-    let why = format!(
-        "the source has new manual or unsupported items: {items}. `isthmus migrate plan` explains \
+    let why = new_items_error(&items, data_dir);
+    if now.has_settings_of(last) { Ok(Some(why)) } else { Err(why) }
+}
+
+/// `which` describes the items.
+pub(crate) fn new_items_error(which: &str, data_dir: &Path) -> String {
+    format!(
+        "the source has new manual or unsupported items: {which}. `isthmus migrate plan` explains \
          them. Fix them, or delete {} to accept them",
-        data_dir.join(accepted::FILE).display()
-    );
-    if now.has_settings_of(&last) { Ok(Some(why)) } else { Err(why) }
+        data_dir.join(ITEMS_FILE).display()
+    )
 }
 
 /// Refuses a plan that would allow more than the source, or handle messages differently.
@@ -290,9 +307,7 @@ fn log_rabbitmq_data(config: &Config, sources: &Sources) {
 /// # Errors
 /// If it cannot be written.
 pub(crate) fn remember(config: &Config) -> io::Result<()> {
-    if config.start.as_ref().is_none_or(|start| start.objection.is_none()) {
-        remember_items(config.start.as_ref(), config.data_dir());
-    }
+    remember_items(config.start.as_ref(), config.data_dir());
     Record::store(config.start.as_ref().map(|start| &start.record), config.data_dir())
 }
 

@@ -19,7 +19,7 @@ use super::{StorageError, open_locked};
 use crate::config::Config;
 use crate::protocols::Protocols;
 use crate::ring_secret::OWN_FILE;
-use crate::source::RECORD_FILE;
+use crate::source::{ITEMS_FILE, RECORD_FILE};
 use crate::test_mode::marker;
 
 #[derive(Debug, Args)]
@@ -99,8 +99,9 @@ fn stage(args: &SalvageArgs) -> io::Result<StagedDirectory> {
 }
 
 fn write(source: &SharedStorage, dir: &Path, staged: StagedDirectory) -> io::Result<Salvaged> {
-    for name in
-        [OWN_FILE, RECORD_FILE, marker::FILE].into_iter().filter(|name| dir.join(name).exists())
+    for name in [OWN_FILE, RECORD_FILE, ITEMS_FILE, marker::FILE]
+        .into_iter()
+        .filter(|name| dir.join(name).exists())
     {
         let copy = staged.path().join(name);
         fs::copy(dir.join(name), &copy)

@@ -128,7 +128,7 @@ pub struct Shared {
     /// Set in test mode: the user of AWS requests that are not verified.
     pub(crate) test_mode_user: OnceLock<String>,
     /// The files that every backup gets, with their content.
-    pub(crate) backup_extras: parking_lot::Mutex<Vec<(&'static str, Vec<u8>)>>,
+    pub(crate) backup_extras: parking_lot::Mutex<std::collections::BTreeMap<&'static str, Vec<u8>>>,
     /// Held while all names are compared with the pattern of a policy that is not there yet.
     pub(crate) matching: Arc<Mutex<()>>,
     /// Work that goes on after its request was answered.

@@ -20,9 +20,9 @@ use crate::api::{Api, ApiError, ApiState, request};
 use crate::resources::audit_log::Action;
 
 impl Api {
-    /// Adds a file to every backup.
+    /// Adds a file to every backup, or replaces it.
     pub fn add_to_backups(&self, name: &'static str, content: Vec<u8>) {
-        self.backup_extras.lock().push((name, content));
+        self.backup_extras.lock().insert(name, content);
     }
 }
 

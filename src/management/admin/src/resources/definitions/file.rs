@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use super::open_items::OpenItems;
 use crate::BridgeAction;
 use crate::api::{Api, ApiError, request};
 use crate::resources::users;
@@ -26,6 +27,7 @@ const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 const DIGEST: &str = "sha256";
 const READ_MS: &str = "read-ms";
 const DEFINED: &str = "defined";
+const OPEN_ITEMS: &str = "open-items";
 
 /// What a mirrored source removes, in an order that never widens access.
 const MIRRORED: [SettingKind; 5] = [
@@ -49,7 +51,7 @@ pub enum FileRole {
 }
 
 /// How a file is imported.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FileOptions {
     /// Where it comes from.
     pub role: FileRole,
@@ -59,6 +61,23 @@ pub struct FileOptions {
     pub node: u16,
     /// The time since it was read, which does not depend on the reader's clock.
     pub age_ms: u64,
+    /// The open items of its plan, if it comes from another broker's configuration.
+    pub open_items: Option<OpenItems>,
+    /// Whether an operator has accepted those that the last import did not have.
+    pub accepts_new_items: bool,
+}
+
+/// What has become of a file.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FileOutcome {
+    /// It is imported, except for these definitions.
+    Imported(Vec<LeftOut>),
+    /// It is the same as at the last import, or at its node's last start, or a file that was read
+    /// later has been imported.
+    Skipped,
+    /// It is not imported, because its plan has open items that nobody has accepted.
+    HasNewItems,
 }
 
 /// Definitions as JSON.
@@ -74,6 +93,13 @@ impl DefinitionsFile {
     /// Whether `settings` record its import.
     pub fn is_imported(&self, settings: &Settings) -> bool {
         settings.get(&self.record()).is_some_and(|last| self.is_at(last, DIGEST, settings))
+    }
+
+    /// A new node has no record of its own, so only the cluster's shows a typing error in its source.
+    fn has_new_items(&self, record: &Table) -> bool {
+        let both =
+            self.options.open_items.as_ref().zip(record.get(OPEN_ITEMS).and_then(OpenItems::read));
+        !self.options.accepts_new_items && both.is_some_and(|(now, last)| now.adds_any(&last))
     }
 
     /// Whether `field` of a record has its digest.
@@ -103,15 +129,14 @@ impl DefinitionsFile {
 }
 
 impl Api {
-    /// Imports `file`, and returns what was left out. Returns `None` if it is the same as at the last
-    /// import, or at its node's last start, or if a file that was read later has been imported.
+    /// Imports `file`, unless it is outdated or needs a review.
     ///
     /// # Errors
     /// If it is not JSON, or the broker stops or no longer leads. Repeating the call completes it.
     pub fn import_file<'a>(
         &'a self,
         file: &'a DefinitionsFile,
-    ) -> BoxFuture<'a, Result<Option<Vec<LeftOut>>, ApiError>> {
+    ) -> BoxFuture<'a, Result<FileOutcome, ApiError>> {
         Box::pin(request::of_file(FILE_USER, async move {
             let read_ms = unix_ms(SystemTime::now()).saturating_sub(file.options.age_ms);
             let _guard = self.importing_file.lock().await;
@@ -124,7 +149,9 @@ impl Api {
             // A time in the future comes from a wrong clock, and must not block later imports.
             let newer = read_ms + 1..=unix_ms(SystemTime::now());
             let last_read_ms = last.get(READ_MS).and_then(Value::as_i64).map(i64::unsigned_abs);
-            let (mut record, mut left_out) = (last.clone(), None);
+            let (mut record, mut outcome) = (last.clone(), FileOutcome::Skipped);
+            let has_new_items = file.has_new_items(&last);
+            let mut open_items = file.options.open_items.as_ref().filter(|_| !has_new_items);
             if file.is_imported(&settings) {
                 if file.options.role != FileRole::File {
                     let topology = topology(&Document::parse(&file.json)?);
@@ -137,10 +164,19 @@ impl Api {
                     "this node's definitions are not imported, because another node has started with \
                      newer ones; update its file"
                 );
+                open_items = None;
+            } else if has_new_items {
+                return Ok(FileOutcome::HasNewItems);
             } else {
-                left_out = Some(self.import_changed(file, &settings, &mut record).await?);
+                outcome =
+                    FileOutcome::Imported(self.import_changed(file, &settings, &mut record).await?);
                 set(&mut record, DIGEST, digest.clone());
                 set(&mut record, READ_MS, Value::Uint(read_ms));
+            }
+            if let Some(items) = open_items.map(OpenItems::to_value)
+                && last.get(OPEN_ITEMS) != Some(&items)
+            {
+                set(&mut record, OPEN_ITEMS, items);
             }
             if node != 0 && !is_known {
                 set(&mut record, &of_node, digest);
@@ -148,7 +184,7 @@ impl Api {
             if record != last {
                 self.broker()?.operator().await?.set(file.record(), Some(record)).await?;
             }
-            Ok(left_out)
+            Ok(outcome)
         }))
     }
 

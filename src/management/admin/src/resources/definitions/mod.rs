@@ -3,6 +3,7 @@
 pub(crate) mod file;
 mod form;
 mod links;
+pub(crate) mod open_items;
 #[cfg(test)]
 mod tests;
 
