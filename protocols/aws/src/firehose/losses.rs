@@ -1,4 +1,4 @@
-//! Rows that a PostgreSQL destination lacks, or may lack. The broker cannot see when they are back,
+//! Records that a destination lacks, or may lack. The broker cannot see when they are back,
 //! so they are reported until a replay covers them or an operator acknowledges them.
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ use crate::common::error::Error;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Losses {
+    /// The records that retention has removed before their delivery.
+    pub(super) overtaken: u64,
     pub(super) last_rollback_ms: Option<u64>,
     pub(super) reloaded: u64,
     /// The records that the source no longer has.

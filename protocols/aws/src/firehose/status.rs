@@ -74,6 +74,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             replaced_identity,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
+        let losses = stream.rewind(shared).notes.losses;
         let buffering = stream.destination.buffering();
         DeliveryReading {
             vhost: stream.key.vhost.to_string(),
@@ -92,6 +93,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             oldest_seconds: backlog.oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms) / 1000),
             retention_seconds: backlog.retention_ms.map(|ms| ms / 1000),
             counts,
+            expired_records: losses.overtaken + backlog.overtaken,
             waiting_for: step.map(|step| step.description().to_owned()),
             error_queue: ErrorQueueStatus {
                 records: errors.records(),
@@ -101,22 +103,19 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 prefix_error: error_prefix_failure
                     .filter(|_| errors.open.is_some() && !stream.destination.queues_errors()),
             },
-            database: stream.destination.mapping_name().map(|mapping| {
-                let losses = stream.rewind(shared).notes.losses;
-                DatabaseStatus {
-                    mapping: mapping.to_owned(),
-                    upserts: stream.destination.upserts(),
-                    time_zone,
-                    replaced_identity,
-                    last_rollback_at: losses.last_rollback_ms,
-                    reloaded_records: losses.reloaded,
-                    missing_records: losses.expired + losses.redriven,
-                    lost_replay_from: losses.lost_replay_ms,
-                    lost_redrive_from: losses.lost_redrive_ms,
-                    positions_missing_at: losses.positions_missing_ms,
-                    positions_outdated_at: losses.positions_outdated_ms,
-                    table_replaced_at: losses.table_replaced_ms,
-                }
+            database: stream.destination.mapping_name().map(|mapping| DatabaseStatus {
+                mapping: mapping.to_owned(),
+                upserts: stream.destination.upserts(),
+                time_zone,
+                replaced_identity,
+                last_rollback_at: losses.last_rollback_ms,
+                reloaded_records: losses.reloaded,
+                missing_records: losses.expired + losses.redriven,
+                lost_replay_from: losses.lost_replay_ms,
+                lost_redrive_from: losses.lost_redrive_ms,
+                positions_missing_at: losses.positions_missing_ms,
+                positions_outdated_at: losses.positions_outdated_ms,
+                table_replaced_at: losses.table_replaced_ms,
             }),
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,

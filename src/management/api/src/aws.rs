@@ -220,7 +220,7 @@ pub trait FirehoseOperations: Send + Sync {
     fn redrive(&self) -> Pending<'_, ErrorRecordCount>;
     /// Delivers the source again from a time, or from its beginning.
     fn replay(&self, from: Start) -> Pending<'_, ReplayStarted>;
-    /// Ends the finding about rows that PostgreSQL lacks.
+    /// Ends the findings about records that the destination lacks.
     fn acknowledge_losses(&self) -> Pending<'_, ()>;
     fn purge_errors(&self) -> Pending<'_, ()>;
     fn delete(&self) -> Pending<'_, ()>;

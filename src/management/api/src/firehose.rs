@@ -89,6 +89,9 @@ pub struct DeliveryReading {
     pub last_error_at: Option<u64>,
     /// Counts since this node became the leader.
     pub counts: DeliveryCounts,
+    /// Records that retention removed before their delivery, since losses were last acknowledged.
+    #[serde(default)]
+    pub expired_records: u64,
     /// What the running delivery is waiting for, such as `the Lambda function`.
     pub waiting_for: Option<String>,
     #[serde(default)]

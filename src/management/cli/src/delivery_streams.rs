@@ -120,7 +120,7 @@ pub enum StreamsCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
-    /// Acknowledge the rows that PostgreSQL may lack, which ends their finding
+    /// Acknowledge the records that the destination may lack, which ends their finding
     AcknowledgeLosses {
         /// The delivery stream name
         name: String,

@@ -9,12 +9,13 @@ import pytest
 from broker import Broker
 from faults import Shim
 from helpers import eventually
+from kinesis.objects import Stream
 from releases import release_binary_or_skip
 from sns.objects import Topic
 from wire import refused
 
 from .objects import ERROR_QUEUE, PATIENCE_S, ROLE, settings
-from .streams import LONG_BUFFERING, DeliveryStream, Store, client, to_bucket
+from .streams import LONG_BUFFERING, DeliveryStream, Store, client, from_kinesis, to_bucket
 from .suite_operators import Operator
 
 DAY_S = 86_400
@@ -176,3 +177,21 @@ def test_the_backlog_and_the_plan_of_0_4_0_survive_a_late_upgrade(
         stream.wait_for(broker, delivered=3, lost=0)
     *repeats, (_, last) = store.wait("one")
     assert (set(repeats), planned[1], last) == ({planned}, b"ab", b"c")
+
+
+def test_expired_records_are_reported_until_they_are_acknowledged(broker: Broker) -> None:
+    def reasons() -> list[str]:
+        findings = Operator(broker).get("findings")["findings"]
+        return [it["reason"] for it in findings if it["kind"] == "delivery_stream_overtaken"]
+
+    source, destination = Stream(client(broker, "kinesis")), to_bucket("one", BufferingHints=LONG_BUFFERING)
+    stream = DeliveryStream(client(broker), destination, **from_kinesis(source.arn))
+    policy = {"pattern": f"^{source.name}-", "apply-to": "streams", "definition": {"max-length-bytes": 0}}
+    Operator(broker).api("PUT", "policies/%2F/empty", policy)
+    source.put_records(Records=[{"Data": b"lost\n", "PartitionKey": "k"}] * 3)
+    stream.wait_for(broker, lost=3, lag=0)
+    eventually(lambda: "records expired before Firehose" in broker.log(), PATIENCE_S)
+    broker.restart()
+    eventually(lambda: reasons() == ["Retention removed 3 records before delivery."], PATIENCE_S)
+    Operator(broker).api("DELETE", f"delivery-streams/%2F/{stream.name}/losses")
+    eventually(lambda: not reasons(), PATIENCE_S)

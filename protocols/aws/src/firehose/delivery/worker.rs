@@ -287,6 +287,10 @@ impl Worker {
 
     /// Gives new shards their offset, and skips the `lost` records that retention has removed.
     async fn correct_offsets(&mut self, shards: &mut [ShardState], lost: u64) -> Result<(), Error> {
+        // First, because the new offsets leave no trace of them.
+        if lost > 0 {
+            self.edit_progress(|progress| progress.rewind.notes.losses.overtaken += lost).await?;
+        }
         let mut offsets = Vec::new();
         for shard in shards.iter_mut().filter(|shard| shard.stored != Some(shard.position())) {
             shard.stored = Some(shard.position());

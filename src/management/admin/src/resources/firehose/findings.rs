@@ -10,7 +10,7 @@ use crate::api::findings::trend::Increase;
 use crate::api::findings::words::{counted, duration, quoted};
 use crate::api::stats::time_text;
 
-/// How long error records and lost records are reported.
+/// How long error records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 
 /// How long a database's rollback is reported if the broker has reloaded everything.
@@ -28,9 +28,9 @@ const URGENT_PERCENT: u64 = 80;
 /// A record may wait this much longer than the buffer interval: for the delivery before its own.
 const SLACK_SECONDS: u64 = 300;
 
-/// Error records and lost records, by delivery stream.
+/// Error records, by delivery stream.
 #[derive(Debug, Default)]
-pub(crate) struct Checks(HashMap<Name, [Increase; 2]>);
+pub(crate) struct Checks(HashMap<Name, Increase>);
 
 impl Checks {
     pub(crate) fn check(
@@ -42,9 +42,8 @@ impl Checks {
         let mut before = std::mem::take(&mut self.0);
         let mut found = Vec::new();
         for one in all {
-            let [mut errors, mut lost] = before.remove(&one.full_name()).unwrap_or_default();
-            let expired = one.counts.lost.saturating_sub(one.counts.unrecoverable);
-            found.extend(overtaken(one, lost.observe(expired, MEMORY, now)));
+            let mut errors = before.remove(&one.full_name()).unwrap_or_default();
+            found.extend(overtaken(one));
             found.extend(rollback(one, now_ms).or_else(|| unknown_rows(one)));
             found.extend(time_zone(one).into_iter().chain(replaced_identity(one)));
             found.extend(backlog(one).into_iter().chain(secret(one)));
@@ -57,7 +56,7 @@ impl Checks {
             let recent = errors.observe(one.counts.error_records, MEMORY, now);
             let recent = recent.min(one.counts.error_records.saturating_sub(handled));
             found.extend(error_queue(one).or_else(|| error_records(one, recent)));
-            self.0.insert(one.full_name(), [errors, lost]);
+            self.0.insert(one.full_name(), errors);
         }
         found
     }
@@ -93,12 +92,15 @@ fn waiting(of: &DeliveryReading) -> String {
     format!("It lags by {}; the oldest has waited for {age}.{cause}", counted(of.lag, "record"))
 }
 
-fn overtaken(of: &DeliveryReading, lost: u64) -> Option<Finding> {
-    let advice = "Fix or speed up the destination, or raise the retention of the source.";
-    if lost > 0 {
-        let reason = format!("Retention removed {} before delivery.", counted(lost, "record"));
+fn overtaken(of: &DeliveryReading) -> Option<Finding> {
+    if of.expired_records > 0 {
+        let lost = counted(of.expired_records, "record");
+        let reason = format!("Retention removed {lost} before delivery.");
+        let advice = "Fix or speed up the destination, or raise the retention of the source. Then \
+                      run `isthmus delivery-streams acknowledge-losses`.";
         return Some(finding(of, Kind::DeliveryOvertaken, "has lost records", reason, advice));
     }
+    let advice = "Fix or speed up the destination, or raise the retention of the source.";
     // Undelivered direct puts do not expire.
     let retention = of.retention_seconds.filter(|_| of.lag_bytes_max.is_none());
     let (age, retention) = of.oldest_seconds.zip(retention)?;
@@ -401,7 +403,7 @@ mod tests {
             found(|one| (one.failing_since, one.oldest_seconds) = (Some(0), Some(80_000))),
             [(DeliveryOvertaken, Urgent), (DeliveryFailing, Urgent)]
         );
-        assert_eq!(found(|one| one.counts.lost = 1), [(DeliveryOvertaken, Urgent)]);
+        assert_eq!(found(|one| one.expired_records = 1), [(DeliveryOvertaken, Urgent)]);
         assert_eq!(found(|one| one.counts.error_records = 1), [(DeliveryErrors, Warning)]);
     }
 }

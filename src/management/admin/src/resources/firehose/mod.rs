@@ -47,7 +47,7 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/delivery-streams/{vhost}/{name}/tags" management tag "Set or remove tags of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/records" management put "Put a record into a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/replay" management replay::start "Deliver the records since a time again";
-    delete "/api/delivery-streams/{vhost}/{name}/losses" management acknowledge_losses "Acknowledge the rows that PostgreSQL may lack, which ends their finding";
+    delete "/api/delivery-streams/{vhost}/{name}/losses" management acknowledge_losses "Acknowledge the records that the destination may lack, which ends their finding";
     get    "/api/delivery-streams/{vhost}/{name}/errors" management errors::list "The records in the error queue with their reasons, oldest first; takes offset and limit";
     delete "/api/delivery-streams/{vhost}/{name}/errors" management errors::purge "Purge the error queue of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/errors/redrive" management errors::redrive "Send the records in the error queue to the destination again";

@@ -54,7 +54,7 @@ function content(latest) {
   async function refresh() {
     const now = latest()
     numbers.update(statistics(now))
-    losses.hidden = !mayLackRows(now.database)
+    losses.hidden = !now.expired_records && !mayLackRows(now.database)
     const about = { kind: 'delivery_stream', vhost, name }
     const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])
     const found = findingNotices(findings, about)
@@ -75,7 +75,7 @@ function mayLackRows(database) {
 function acknowledgeLosses(stream) {
   ask({
     title: `Acknowledge the losses of ${stream.name}?`, action: 'Acknowledge', done: 'Losses acknowledged.',
-    content: [el('p', {}, `This ends the finding about rows that ${stream.target} may lack. It does not restore them.`)],
+    content: [el('p', {}, `This ends the finding about records that ${stream.target} may lack. It does not restore them.`)],
     requests: () => [{ method: 'DELETE', path: `${deliveryPath(stream)}/losses` }],
   })
 }
