@@ -223,11 +223,11 @@ groups:
           summary: "Lambda consumers whose function keeps failing: {{ $value }}"
           description: *details
       - alert: IsthmusBridgeBacklog
-        expr: isthmus_findings{kind=~"bridge_paused|bridge_falls_behind", severity!="note"} > 0
+        expr: isthmus_findings{kind=~"bridge_paused|bridge_falls_behind|bridge_loop", severity!="note"} > 0
         for: 15m
         labels: *by_severity
         annotations:
-          summary: "Bridges that are falling behind, or paused with a backlog: {{ $value }}"
+          summary: "Bridges that are falling behind, paused with a backlog, or in a loop: {{ $value }}"
           description: *details
       - alert: IsthmusMigrationNeedsAttention
         expr: isthmus_findings{kind=~"migration_failing|migration_needs_operator|migration_drift", severity!="note"} > 0

@@ -472,6 +472,8 @@ export interface BridgeStatus {
   /** The time since its last gap, also across restarts and failovers. */
   last_gap_seconds?: number | null
   last_progress_seconds: number
+  /** The same for dropping a message that it had already forwarded; accurate to a minute. */
+  last_return_seconds?: number | null
   name: string
   node: string
   oldest_seconds: number | null
@@ -1128,6 +1130,8 @@ export interface DeliveryStreamStatus {
   /** The kind of destination, such as `s3`. */
   destination: string
   error_queue: ErrorQueueStatus
+  /** Records that retention removed before their delivery, since losses were last acknowledged. */
+  expired_records: number
   /** Since when every attempt has failed. */
   failing_since: number | null
   /** Records that are not delivered yet. */

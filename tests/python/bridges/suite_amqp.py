@@ -321,6 +321,26 @@ def test_a_republished_message_passes_again(near: Site, far: Client, name: str, 
     assert "loop" in dead.headers["x-isthmus-error"]
 
 
+def test_a_message_that_comes_back_is_reported(far: Client, name: str, tmp_path) -> None:
+    """The chain ends at the exchange and key at which it begins, so a retry looks like an echo."""
+    def loops():
+        return [it["title"] for it in site.api("GET", "findings")["findings"] if it["kind"] == "bridge_loop"]
+
+    far.bind(name, "amq.topic", name)
+    with Site(tmp_path / "data") as site:
+        site.bridge("first", src_exchange="amq.topic", src_exchange_key=name, dest_exchange="amq.direct")
+        site.bridge("second", src_exchange="amq.direct", src_exchange_key=name, dest_uri=far.uri(), dest_exchange="amq.topic")
+        site.wait_open("first")
+        site.wait_open("second")
+        site.publish(name, [b"job"], "amq.topic")
+        [got] = far.take(name, 1)
+        assert "last_return_seconds" not in site.wait("first", forwarded=1)
+        site.publish(name, [got.body], "amq.topic", headers=got.headers)
+        assert until(loops) == ["Bridge first has dropped messages that came back"]
+        site.restart()
+        assert until(loops) == ["Bridge first has dropped messages that came back"]
+
+
 def test_a_pair_on_two_brokers_ends_its_echo(near: Site, far: Site, name: str) -> None:
     for site, other in ((near, far), (far, near)):
         site.bind(name, "amq.topic", name)

@@ -114,6 +114,9 @@ pub struct BridgeStatus {
     /// The time since its last gap, also across restarts and failovers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap_seconds: Option<f64>,
+    /// The same for dropping a message that it had already forwarded; accurate to a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_return_seconds: Option<f64>,
     /// Messages until the bridge deletes itself.
     pub remaining: Option<u64>,
     pub counts: BridgeCounts,

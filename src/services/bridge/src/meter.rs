@@ -90,6 +90,8 @@ pub(crate) struct Stats {
     pub(crate) tally: Option<Tally>,
     /// When it last found that its source had removed unread messages, in Unix milliseconds.
     pub(crate) last_gap_ms: Option<u64>,
+    /// When it last dropped a message that it had already forwarded, in Unix milliseconds.
+    pub(crate) last_return_ms: Option<u64>,
     logged_at: Option<Instant>,
     gap_at: Option<Instant>,
 }
@@ -183,6 +185,20 @@ impl Meter {
             self.count_gap();
         }
         is_due
+    }
+
+    /// A message has come back and is dropped. It is noted once per minute, because the time is stored.
+    pub(crate) fn note_return(&self, message_id: Option<&impl std::fmt::Debug>) {
+        let (mut stats, now_ms) = (self.lock(), self.env.now_ms());
+        let age = |at_ms| Duration::from_millis(now_ms.abs_diff(at_ms));
+        if stats.last_return_ms.is_none_or(|at_ms| age(at_ms) >= LOG_INTERVAL) {
+            stats.last_return_ms = Some(now_ms);
+            tracing::warn!(
+                message_id = message_id.map(tracing::field::debug),
+                "dropped a message that this bridge has already forwarded; if it was republished \
+                 on purpose, remove its header x-isthmus-path"
+            );
+        }
     }
 
     /// `part` works again.

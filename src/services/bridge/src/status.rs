@@ -171,7 +171,7 @@ impl Bridges {
             offset_name: from.offset_name().to_owned(),
             kind: None,
         });
-        let last_gap_ms = stats.last_gap_ms.or_else(|| gaps::stored_ms(&self.shared, key));
+        let skipped = gaps::Skipped::stored(&self.shared, key).updated(stats);
         let since = |ms| Duration::from_millis(self.shared.env.now_ms().saturating_sub(ms));
         let definition = definition.as_ref().ok();
         BridgeStatus {
@@ -194,7 +194,8 @@ impl Bridges {
             lag_seconds: stats.lag.map(seconds),
             rate: stats.rate.round() as u64,
             last_progress_seconds: seconds(without_progress),
-            last_gap_seconds: last_gap_ms.map(since).map(seconds),
+            last_gap_seconds: skipped.gap_ms.map(since).map(seconds),
+            last_return_seconds: skipped.return_ms.map(since).map(seconds),
             remaining: stats.remaining,
             counts: stats.counts.clone(),
             request_seconds: BridgeRequestDurations { sum: seconds(stats.request_time), buckets },

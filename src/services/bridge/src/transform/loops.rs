@@ -11,7 +11,8 @@
 //! Applications republish messages with their headers, for example to retry them, and that is no
 //! echo. Such a message is not where the last bridge sent it, so the subscribers' entries are
 //! replaced with [`REPUBLISHED`]. A loop through another product's shovel looks the same, so these
-//! are limited too, but the message is then dead-lettered.
+//! are limited too, but the message is then dead-lettered. If the exchange and key are the same, a
+//! republished message looks like one that bridges have sent in a circle, so a finding reports both.
 
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::Value;
@@ -74,6 +75,9 @@ pub(super) fn around(
     if heard_at.is_some() && !visited.is_empty() {
         let goes_back =
             destination_address(cx, message).is_some_and(|to| visited.contains(&to.as_str()));
+        if crossed > 0 && !is_move {
+            cx.meter.note_return(message.properties.message_id.as_ref());
+        }
         if crossed > 0 || goes_back || visited.len() >= hops {
             return Fate::Drop;
         }

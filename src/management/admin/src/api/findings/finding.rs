@@ -68,6 +68,7 @@ kinds! {
     FunctionFailing "function_failing" Warning,
     BridgePaused "bridge_paused" Warning,
     BridgeFallsBehind "bridge_falls_behind" Warning,
+    BridgeLoop "bridge_loop" Warning,
     MigrationFailing "migration_failing" Warning,
     MigrationNeedsOperator "migration_needs_operator" Warning,
     MigrationDrift "migration_drift" Warning,

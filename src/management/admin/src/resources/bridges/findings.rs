@@ -64,8 +64,8 @@ impl Checks {
             let name: Name = (bridge.vhost.as_str().into(), bridge.name.as_str().into());
             let mut track = before.remove(&name).unwrap_or_default();
             let about = About::Bridge(name.clone());
-            let gap = gap(bridge, about.clone());
-            for finding in track.check(bridge, about, now).into_iter().chain(gap) {
+            let skipped = gap(bridge, about.clone()).into_iter().chain(returned(bridge, &about));
+            for finding in track.check(bridge, about.clone(), now).into_iter().chain(skipped) {
                 let kind = bridge.source_queue.as_ref().and_then(|queue| queue.kind);
                 let is_stream = kind == Some(BridgeSourceType::Stream);
                 let about = if is_stream { About::Stream } else { About::Queue };
@@ -153,6 +153,20 @@ fn gap(bridge: &BridgeStatus, about: About) -> Option<Finding> {
     let advice = "See the log for the gap, and raise the stream's retention.";
     let finding = Finding::new(Kind::StreamOvertaken, about, title, reason, advice);
     Some(finding.graded(Severity::Warning, age >= GAP_URGENT_FOR))
+}
+
+fn returned(bridge: &BridgeStatus, about: &About) -> Option<Finding> {
+    let age = Duration::try_from_secs_f64(bridge.last_return_seconds?).ok();
+    let age = age.filter(|age| *age < GAP_REPORTED_FOR)?;
+    let title = format!("Bridge {} has dropped messages that came back", bridge.name);
+    let reason = format!(
+        "About {} ago, it received a message that it had already forwarded. Either bridges form a \
+         loop, or an application has republished the message with its headers.",
+        duration(age)
+    );
+    let advice = "Remove the header x-isthmus-path before republishing. For bridges in a loop, set \
+                  hops to the number of bridges that a message may cross.";
+    Some(Finding::new(Kind::BridgeLoop, about.clone(), title, reason, advice))
 }
 
 fn failure(bridge: &BridgeStatus, about: About) -> Finding {

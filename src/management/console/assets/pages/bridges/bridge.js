@@ -81,7 +81,7 @@ export function bridge({ names: [vhost, name] }) {
     ])
     // Findings follow a few seconds later, so they are shown only while the state agrees.
     const findings = (await getFindings(about)).filter(({ kind }) => kind === 'bridge_falls_behind' ||
-      kind === 'stream_overtaken' ||
+      kind === 'stream_overtaken' || kind === 'bridge_loop' ||
       (kind === 'bridge_paused' ? tone === 'neutral' : tone === 'warning' || tone === 'danger'))
     const shown = findingNotices(findings, about)
     notices.update(...shown.length > 0 ? shown : [problem(now)])
