@@ -18,6 +18,7 @@ from encrypted import files_of, files_with, key_file, run
 from faults import flip_bit
 from helpers import Consumer, eventually, message_count
 from key_service import url_of
+from rawmqtt import Mqtt
 from streamload import channel_of
 from test_management import ask
 
@@ -300,3 +301,25 @@ def test_random_damage(plain: Data, encrypted: Data, tmp_path: Path, seed: int) 
             with file.open("r+b") as opened:
                 os.pwrite(opened.fileno(), rng.randbytes(4096), offset if kind == 2 else 0)
     assert data.salvage()
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_subscription_shares_the_fate_of_its_retained_message(data: Data, is_damaged: bool) -> None:
+    """The log has the body only once."""
+    image = b"<firmware>".ljust(200_000)
+    with data.broker(data.path) as broker:
+        broker.settings["storage.checkpoint_after_bytes"] = "64 MiB"
+        port = broker.restart().ports["mqtt"]
+        with Mqtt(port) as backend, Mqtt(port, 5, "device", lasts_s=600) as device:
+            backend.publish("firmware", image, retain=True)
+            assert device.subscribe("firmware", 1) == 1
+            publish(broker, "filler", range(3))
+            broker.kill()
+    assert sum(file.read_bytes().count(b"<firmware>") for file in data.files_with(b"<firmware>", "log-")) == 1
+    if is_damaged:
+        data.damage(b"<firmware>", "log-")
+    [queue] = [queue for name, queue in data.salvage().items() if "device" in name]
+    assert (queue["kept"], queue["lost"]) in ([(0, 1), (0, None)] if is_damaged else [(1, 0)])
+    if not is_damaged:
+        with data.broker(data.new) as broker, Mqtt(broker.ports["mqtt"], 5, "device", lasts_s=600) as device:
+            assert device.receive().payload == image
