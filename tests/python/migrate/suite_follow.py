@@ -1,11 +1,15 @@
 """What `migrate start` observes at the real brokers. The rolling moves test it under load."""
 
+import itertools
+import json
 from collections import Counter
 from contextlib import contextmanager
 from urllib.parse import quote
+from urllib.request import Request, urlopen
 
 import pytest
 
+from firehose.destinations import Endpoint
 from members import Client, Member, numbers, until
 from moving import Commands, NewBroker
 from old_activemq import XML, OldActiveMq, xml_with
@@ -199,6 +203,24 @@ def test_an_activemq_standby_is_not_read_as_an_empty_broker(tmp_path):
         source = ["--from", active.url, "--management", standby.jolokia.replace("//", "//admin:admin@")]
         until(lambda: "is a standby" in new.migrate("start", *source, status=1), within_s=60)
         assert "is a standby" in new.migrate("move", "--all", *source, status=1)
+
+
+def test_a_consumer_that_leaves_while_jolokia_reads_it_is_no_error(tmp_path):
+    vanishes = itertools.cycle([True, False])
+
+    def relay(request):
+        headers = {name: request.headers[name] for name in ("authorization", "origin")}
+        with urlopen(Request(old.jolokia + request.path, request.body, headers)) as response:
+            responses = json.load(response)
+        for each in responses:
+            if "endpoint=Consumer" in each["request"]["mbean"] and next(vanishes):
+                each |= {"status": 400, "error": "java.lang.IllegalArgumentException : No matching attributes [ClientId] found on MBeans"}
+        return 200, responses
+
+    with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new") as new, Endpoint(relay).running() as jolokia:
+        send(old.stomp_port, "/queue/orders", numbers(1))
+        management = jolokia.url.replace("//", "//admin:admin@")
+        assert "orders" in new.migrate("move", "--all", "--from", old.url, "--management", management)
 
 
 DIALECT = {"listeners.stomp_dialect": '{ any = "activemq" }'}

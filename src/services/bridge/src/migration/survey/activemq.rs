@@ -14,6 +14,9 @@ use crate::openwire::CONNECTION_PREFIX;
 
 const NOT_JOLOKIA: &str = "this is not Jolokia";
 
+/// How often a read is repeated because clients have disconnected during it.
+const REPEATS_MAX: usize = 2;
+
 /// The MBeans that are read, each with its attributes.
 const READS: [(&str, &str); 7] = [
     ("destinationType=Queue,destinationName=*", "Name QueueSize MessageGroups"),
@@ -186,6 +189,11 @@ fn check_active(broker: &Json) -> Result<(), String> {
     }
 }
 
+/// Jolokia's error if all the MBeans of a pattern were unregistered while it read them.
+fn may_have_vanished(response: &Json) -> bool {
+    response["error"].as_str().is_some_and(|error| error.contains("No matching attributes"))
+}
+
 /// Reads the attributes of the MBeans that match each pattern, from an active broker.
 pub(in crate::migration) async fn read_all(
     api: &Management<'_>,
@@ -201,7 +209,13 @@ pub(in crate::migration) async fn read_all(
         })
     });
     let requests = Json::from_iter(requests);
-    let response = api.ask("api/jolokia", "", Some(&requests)).await?;
+    let mut response = api.ask("api/jolokia", "", Some(&requests)).await?;
+    for _ in 0..REPEATS_MAX {
+        if !response.as_array().is_some_and(|all| all.iter().any(may_have_vanished)) {
+            break;
+        }
+        response = api.ask("api/jolokia", "", Some(&requests)).await?;
+    }
     let Json::Array(mut all) = response else {
         return Err(text(&response["error"]).unwrap_or_else(|| NOT_JOLOKIA.to_owned()));
     };
