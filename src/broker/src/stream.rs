@@ -12,6 +12,7 @@ use bytes::{Buf, Bytes};
 use isthmus_cluster::peer::{BoxedStream, PeerStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
 
 /// A client's bytes, in both directions.
 pub struct Stream(Kind);
@@ -19,7 +20,8 @@ pub struct Stream(Kind);
 enum Kind {
     /// Most clients have it, so it is called directly.
     Tcp(TcpStream),
-    /// TLS, a WebSocket, or memory in a test.
+    Tls(Box<TlsStream<TcpStream>>),
+    /// A WebSocket, a forwarded client, or memory in a test.
     Boxed(BoxedStream),
     /// Until the bytes that were read ahead have been read again.
     ReadAhead(Box<ReadAhead>),
@@ -31,7 +33,7 @@ struct ReadAhead {
 }
 
 impl Stream {
-    /// A stream that is neither [`TcpStream`] nor [`BoxedStream`]; those are converted.
+    /// A stream for which there is no conversion with `From`.
     pub fn new(stream: impl PeerStream + 'static) -> Stream {
         Stream(Kind::Boxed(Box::new(stream)))
     }
@@ -45,6 +47,19 @@ impl Stream {
     pub(crate) fn waiting_bytes(&self) -> Option<usize> {
         let Kind::Tcp(stream) = &self.0 else { return None };
         rustix::io::ioctl_fionread(stream).ok()?.try_into().ok()
+    }
+
+    /// Makes the client's next write after a drop fail, if the stream has its own socket. After an
+    /// orderly close, that write would succeed.
+    pub(crate) fn reset_on_drop(&self) {
+        let socket = match &self.0 {
+            Kind::Tcp(stream) => stream,
+            Kind::Tls(stream) => stream.get_ref().0,
+            Kind::Boxed(_) => return,
+            Kind::ReadAhead(ahead) => return ahead.stream.reset_on_drop(),
+        };
+        // If this fails, the socket is still closed.
+        socket.set_zero_linger().ok();
     }
 
     /// Returns `bytes`, which were read before, once more.
@@ -63,6 +78,12 @@ impl From<TcpStream> for Stream {
     }
 }
 
+impl From<TlsStream<TcpStream>> for Stream {
+    fn from(stream: TlsStream<TcpStream>) -> Stream {
+        Stream(Kind::Tls(Box::new(stream)))
+    }
+}
+
 impl From<BoxedStream> for Stream {
     fn from(stream: BoxedStream) -> Stream {
         Stream(Kind::Boxed(stream))
@@ -73,6 +94,7 @@ impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.0 {
             Kind::Tcp(_) => "tcp",
+            Kind::Tls(_) => "tls",
             Kind::Boxed(_) => "boxed",
             Kind::ReadAhead(_) => "read ahead",
         };
@@ -89,6 +111,7 @@ impl AsyncRead for Stream {
         let this = self.get_mut();
         match &mut this.0 {
             Kind::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Kind::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Kind::Boxed(stream) => Pin::new(stream).poll_read(cx, buf),
             Kind::ReadAhead(ahead) => {
                 let len = ahead.bytes.len().min(buf.remaining());
@@ -112,6 +135,7 @@ macro_rules! call {
     ($self:ident.$method:ident($($argument:ident),*)) => {
         match &mut $self.get_mut().0 {
             Kind::Tcp(stream) => Pin::new(stream).$method($($argument),*),
+            Kind::Tls(stream) => Pin::new(stream).$method($($argument),*),
             Kind::Boxed(stream) => Pin::new(stream).$method($($argument),*),
             Kind::ReadAhead(ahead) => Pin::new(&mut ahead.stream).$method($($argument),*),
         }
@@ -138,6 +162,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match &self.0 {
             Kind::Tcp(stream) => stream.is_write_vectored(),
+            Kind::Tls(stream) => stream.is_write_vectored(),
             Kind::Boxed(stream) => stream.is_write_vectored(),
             Kind::ReadAhead(ahead) => ahead.stream.is_write_vectored(),
         }

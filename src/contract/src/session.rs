@@ -107,8 +107,8 @@ pub trait Session: Send {
         Duration::ZERO
     }
 
-    /// Whether the closed session's client keeps publishing, and has never asked for confirms or
-    /// messages. It may never read, so its socket is reset at once.
+    /// Whether the closed session's client publishes, and has never asked for confirms or messages.
+    /// It may never read, so its socket is reset at once.
     fn ignores_close(&self) -> bool {
         false
     }

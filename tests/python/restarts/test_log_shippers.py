@@ -2,6 +2,7 @@
 
 import contextlib
 import socket
+import ssl
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -106,6 +107,31 @@ def test_the_first_message_after_a_close_resets_the_connection(broker: Broker) -
             assert stream.recv(1) == b""
         # A socket that is only shut down for writing would accept a dozen.
         assert ship(stream, message) <= 2
+
+
+@pytest.mark.parametrize("listener", ["amqp", "amqps"])
+def test_the_first_write_after_a_shutdown_fails(tmp_path: Path, certificates: Path, listener: str) -> None:
+    settings = {
+        "listeners.amqps": "127.0.0.1:0", "listeners.https": "off",
+        "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key",
+    }
+    with Broker(tmp_path, settings) as broker:
+        raw = rawamqp.Connection(("127.0.0.1", broker.ports[listener]))
+        if listener == "amqps":
+            context = ssl.create_default_context(cafile=certificates / "ca.pem")
+            raw.socket = context.wrap_socket(raw.socket, server_hostname="localhost")
+        raw.login()
+        raw.open_channel()
+        with connect(broker) as connection:
+            connection.channel().queue_declare("log", durable=True)
+        message = rawamqp.publish(1, "", "log", b"line")
+        raw.send(message)
+        eventually(lambda: stored(broker) == 1)
+        assert broker.stop() == 0
+    with raw:
+        assert b"CONNECTION_FORCED" in raw.expect(rawamqp.CLOSE).payload
+        with pytest.raises((ConnectionError, ssl.SSLEOFError)):
+            raw.send(message)
 
 
 def test_a_handover_and_a_stopping_standby_lose_little(tmp_path: Path) -> None:

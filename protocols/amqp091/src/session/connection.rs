@@ -458,7 +458,7 @@ impl Amqp091Session {
                 && method::ids(frame.payload) == Ok(BASIC_PUBLISH)
             {
                 self.phase = Phase::Closed;
-                if self.reader == Reader::Unknown {
+                if self.reader != Reader::Reads {
                     self.reader = Reader::IgnoresClose;
                 }
             }
@@ -522,6 +522,13 @@ impl Amqp091Session {
             _ => format!("broker forced connection closure with reason '{cause}'"),
         };
         self.close_connection(&Fault::new(ReplyCode::ConnectionForced, text));
+        // As in RabbitMQ, a log shipper's next write fails, so it sends that message again.
+        if self.reader == Reader::OnlyPublishes
+            && matches!(self.phase, Phase::Closing { .. })
+            && matches!(reason, CloseReason::Shutdown | CloseReason::NotLeader)
+        {
+            (self.phase, self.reader) = (Phase::Closed, Reader::IgnoresClose);
+        }
     }
 
     pub(super) fn say_connection(&mut self, method: class::AMQPMethod) {

@@ -89,7 +89,9 @@ enum Reader {
     Unknown,
     /// It has asked for confirms, a transaction or messages.
     Reads,
-    /// It has asked for none of these, and has published after a forced close.
+    /// It has asked for none of these, and has published.
+    OnlyPublishes,
+    /// The same, and its close-ok is not awaited.
     IgnoresClose,
 }
 

@@ -17,7 +17,7 @@ use crate::fault::{Fault, ReplyCode};
 
 use super::channel::{Channel, Mode, Publishing, Slot};
 use super::outgoing::{self, OpenBatch};
-use super::{Amqp091Session, Handled};
+use super::{Amqp091Session, Handled, Reader};
 
 /// Records that a batch is given room for at the start.
 const BATCH_ROOM_MAX: usize = 4096;
@@ -166,6 +166,9 @@ impl Amqp091Session {
     }
 
     fn note_published(&mut self, number: u16, token: Token, len: usize, named: bool) {
+        if self.reader == Reader::Unknown {
+            self.reader = Reader::OnlyPublishes;
+        }
         let Some(channel) = self.open_channel(number) else { return };
         channel.publishing.push_back(Publishing { token, named });
         let confirms = match &mut channel.mode {

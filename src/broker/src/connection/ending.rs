@@ -149,6 +149,7 @@ impl Connection {
                 }
             }
             if self.session.ignores_close() {
+                self.stream.reset_on_drop();
                 return Ok(Poll::Ready(()));
             }
             self.goodbye = Goodbye::Ending;

@@ -221,7 +221,7 @@ impl Accepting {
                     let advertised = broker.advertised(name, socket, connection.server_name());
                     let name = broker.detection().name_at(requested.unwrap_or(name), socket);
                     let peer = admit(peer);
-                    let client = (Stream::new(stream), peer, advertised, Duration::ZERO);
+                    let client = (Stream::from(stream), peer, advertised, Duration::ZERO);
                     take(broker, clients, name, client, closing).await
                 }
             };
