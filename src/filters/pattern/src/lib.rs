@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use fancy_regex::Expr;
 use regex::{Regex, RegexBuilder};
 use thiserror::Error;
 
@@ -103,6 +104,9 @@ impl Pattern {
             Err(regex::Error::Syntax(text)) => text,
             Err(error) => return Err(PatternError(error.to_string())),
         };
+        if calls_impossible_group(pattern) {
+            return Err(PatternError("it calls a group that does not exist".to_owned()));
+        }
         let backtracking = fancy_regex::RegexBuilder::new(pattern)
             .backtrack_limit(STEPS_MAX)
             .delegate_size_limit(bytes_max)
@@ -214,6 +218,13 @@ impl Pattern {
     }
 }
 
+/// fancy-regex allocates a bit for each group up to the called one, before it checks the number.
+fn calls_impossible_group(pattern: &str) -> bool {
+    let is_impossible =
+        |expr: &Expr| matches!(expr, Expr::SubroutineCall(group) if *group > pattern.len());
+    Expr::parse_tree(pattern).is_ok_and(|tree| tree.expr.has_descendant_or_self(is_impossible))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -256,6 +267,16 @@ mod tests {
         for invalid in [r"[.-\w]", r"[\w-.", r"[\w-.]\", r"[\w-.][a-", r"[\w-.]\p{"] {
             assert!(Pattern::new(invalid).is_err(), "{invalid}");
         }
+    }
+
+    #[test]
+    fn a_huge_group_number_is_refused() {
+        for form in [r"\gN", r"(a\gN+)", r"\g<N>", r"\g<+N>", "(?N)", r"\N", r"\k<N>", "(?(N)a|b)"]
+        {
+            let pattern = form.replace('N', "2888888888888888");
+            assert!(Pattern::new(&pattern).is_err(), "{pattern}");
+        }
+        check(r"^(a|b)\g<1>$", &["ab"], &["a"]);
     }
 
     #[test]
