@@ -107,7 +107,9 @@ impl Pump<'_> {
         } else if self.isolation.lacks_probe()
             && self.intake.probing.is_none_or(|(_, at)| at <= Instant::now())
         {
-            let size = u16::try_from(self.held.len() + 1).unwrap_or(u16::MAX);
+            // Messages behind a suspect of their group are no probes, and there may be many more.
+            let blocked = self.held.len().saturating_sub(self.lanes.eligible().count());
+            let size = u16::try_from(self.held.len() + blocked + 1).unwrap_or(u16::MAX);
             self.intake.probing = Some((size, self.pace.resume_at));
         }
         match self.intake.probing {
