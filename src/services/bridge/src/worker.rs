@@ -96,6 +96,11 @@ impl Worker {
         drain: &mut Goal,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<(), Failure> {
+        // The previous worker may have reached the goal while it stopped. The count must not restart.
+        let is_finished = self.shared.plan(&self.key).is_none_or(|now| now.mode == Mode::Drained);
+        if is_finished && cx.definition.delete_after != Goal::Never {
+            return Ok(());
+        }
         cx.check_owner().await?;
         let source = tokio::select! {
             biased;

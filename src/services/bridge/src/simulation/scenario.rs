@@ -259,7 +259,8 @@ impl Scenario {
         let mut odd = vec![Content::Unwanted, Content::Oversized, Content::Invalid];
         odd.push(Content::SpoilsBatch);
         // Such a message is found only if later ones can get past it.
-        if self.prefetch == 1_000 && self.goal == Goal::Never {
+        let is_one_shard = self.function.gets_kinesis_events && self.lane(0) == self.lane(1);
+        if self.prefetch == 1_000 && self.goal == Goal::Never && !is_one_shard {
             odd.extend([Content::Disconnects; 2]);
         }
         if self.destination == DestinationKind::Function && self.attempts_max().is_some() {

@@ -108,6 +108,14 @@ fn server_errors_of_one_group_dead_letter_and_reorder_nothing() {
 }
 
 #[test]
+fn a_bad_message_is_found_quickly_although_its_group_has_a_backlog() {
+    let mut scenario = Scenario { order: Order::Strict, ..Scenario::new(Remote, Sqs) };
+    scenario.add_messages(500, 1, 4, Duration::ZERO);
+    scenario.messages[0].content = Content::Disconnects;
+    assert!(check(&scenario, seconds(180)).arrivals().count() >= 499);
+}
+
+#[test]
 fn a_throttled_bridge_uploads_little_more_than_its_data() {
     const BYTES_PER_S: u64 = 1 << 20;
     for (destination, groups) in [(Kinesis, 1_000), (Sqs, 1)] {
@@ -191,6 +199,14 @@ fn the_last_attempt_is_alone_after_a_timeout_too() {
     scenario.messages[0].content = Content::FailsFunction;
     scenario.faults.push((seconds(0)..seconds(15), Fault::Stalls));
     assert_eq!(check(&scenario, Duration::MAX).arrivals().count(), 4);
+}
+
+#[test]
+fn a_restart_during_the_last_message_does_not_repeat_the_count() {
+    let scenario = Scenario::random(24_505_020_400, &[Leased { is_fifo: false }], &[Function]);
+    let restarts = scenario.interruptions.iter().any(|(_, it)| *it == Interruption::PlannedStop);
+    assert!(restarts && matches!(scenario.goal, Goal::Count(_)), "the seed has another scenario");
+    check(&scenario, Duration::MAX);
 }
 
 #[test]

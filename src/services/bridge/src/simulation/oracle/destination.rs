@@ -91,7 +91,9 @@ impl Oracle {
         }
         self.require(may_repeat, Rule::Duplicates, format_args!("{number} was repeated"));
         // A leased message reaches its function as ReceiveMessage shows it, without the header.
+        // Kinesis events have no headers.
         let is_marked = message.properties.headers.get(POSSIBLE_DUPLICATE).is_some()
+            || self.scenario.function.gets_kinesis_events
             || matches!(self.scenario.source, SourceKind::Leased { .. });
         self.require(is_marked, Rule::Marks, format_args!("{number} was repeated without a mark"));
         // Another broker's redelivery cannot be recognised.
