@@ -129,7 +129,8 @@ fn server_stops_during_an_alarm() {
     publisher.wait_for(BLOCKED).expect("told");
     let close_ok = std::thread::spawn(move || {
         publisher.wait_for((10, 50)).expect("closed");
-        publisher.send(b"\x01\0\0\0\0\0\x04\0\x0a\0\x33\xce").expect("sent");
+        // The socket of a publisher without confirms may be reset already.
+        publisher.send(b"\x01\0\0\0\0\0\x04\0\x0a\0\x33\xce").ok();
         publisher
     });
     let started = Instant::now();

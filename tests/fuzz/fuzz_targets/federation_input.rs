@@ -152,7 +152,7 @@ fn deliver_by_stomp(delivery: Delivery) {
         let limits = Limits { headers_max: bytes.len(), ..Limits::default() };
         let frame = Decoder::default().next(&bytes, Some(Version::V1_2), &limits);
         let frame = frame.expect("a valid frame").expect("a whole frame");
-        assert_eq!((frame.wire_len, frame.body), (bytes.len(), &body[..]));
+        assert_eq!((&bytes[frame.wire_len..], frame.body), (&b"\n"[..], &body[..]));
     }
 }
 

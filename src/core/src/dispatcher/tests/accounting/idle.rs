@@ -142,10 +142,17 @@ impl World {
                 let is_overtaken = consumer.filter.is_some()
                     && others()
                         .any(|it| it.queue == consumer.queue && self.served.contains(&it.id));
-                if is_outranked || is_overtaken || self.served.contains(&consumer.id) {
+                let rivals = || others().filter(|other| other.session == consumer.session);
+                // Queues take turns at the outbox as a whole, also with consumers outside the window.
+                let is_represented = rivals().any(|it| {
+                    it.queue == consumer.queue
+                        && it.window() != consumer.window()
+                        && self.served.contains(&it.id)
+                });
+                let is_served = self.served.contains(&consumer.id);
+                if is_outranked || is_overtaken || is_represented || is_served {
                     continue;
                 }
-                let rivals = || others().filter(|other| other.session == consumer.session);
                 let has_lost = rivals().any(|rival| {
                     self.served.contains(&rival.id)
                         && (rival.window() == consumer.window() || !self.is_window_full(consumer))
