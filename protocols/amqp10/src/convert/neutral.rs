@@ -219,7 +219,8 @@ impl Encoding for Amqp10Encoding {
         let Ok(sections) = Sections::read(head) else { return false };
         let has_valid_body = match sections.body {
             Body([]) => body.is_empty(),
-            own if own.is_completed_by(body) => true,
+            // A delivery would put the footer between the two parts.
+            own if own.is_completed_by(body) => sections.early_footer.is_null(),
             own => own.plain().is_some() || own.for_each(drop).is_ok(),
         };
         has_valid_body && sections.check().is_ok() && sections.properties().is_ok()
@@ -262,6 +263,8 @@ mod tests {
     #[test]
     fn a_head_is_well_formed_only_with_the_body_that_it_announces() {
         let is_fine = |head: &[u8], body: &[u8]| Amqp10Encoding::DEFAULT.is_well_formed(head, body);
+        assert!(!is_fine(b"\0\x53\x78\xc1\x01\0\0\x53\x77\xa1\x02", b"ab"));
+        assert!(is_fine(b"\0\x53\x78\xc1\x01\0\0\x53\x77\xa1\x02ab", b"ab"));
         let (data, text, list) = (b"\0\x53\x75\xa0\x02", b"\0\x53\x77\xa1\x02", b"\0\x53\x76\x45");
         assert!(is_fine(data, b"\xff\xff") && is_fine(text, b"ab") && is_fine(list, b"[]"));
         assert!(is_fine(b"", b"") && !is_fine(b"", b"a"));
