@@ -44,6 +44,8 @@ pub enum LastingFault {
     Partition,
     /// A node's network passes only small packets.
     SmallPackets,
+    /// The same for the leader, from a moment when one voter lags.
+    SmallPacketsAndLag,
     /// All voters but one stop, so no node may be ready.
     LostMajority,
     /// An operator runs random commands, sometimes while a node has failed.
@@ -63,6 +65,7 @@ impl LastingFault {
         Self::BitRot,
         Self::Partition,
         Self::SmallPackets,
+        Self::SmallPacketsAndLag,
         Self::LostMajority,
         Self::Operator,
         Self::SlowElection,
@@ -140,6 +143,7 @@ impl Trial<'_, '_> {
                 let paths = self.paths_of(node);
                 self.cluster.net.drop_large_packets(paths);
             }
+            LastingFault::SmallPacketsAndLag => self.strand_voter().await?,
             LastingFault::LostMajority => {
                 for other in others(self.cluster.setup.nodes, node) {
                     self.cluster.end(other, self.rng.chance(50), UNTIL_HEALED);
@@ -193,6 +197,16 @@ impl Trial<'_, '_> {
         let paths = peers.into_iter().flat_map(paths).collect();
         tracing::info!(?paths, "affected paths");
         paths
+    }
+
+    async fn strand_voter(&mut self) -> Result<(), Violation> {
+        let Some(&leader) = self.cluster.running.acting().first() else { return Ok(()) };
+        let paths: Vec<_> =
+            others(self.cluster.setup.nodes, leader).map(|to| (leader, to)).collect();
+        self.cluster.net.drop_large_packets(paths[..1].to_vec());
+        self.wait(Duration::from_millis(500)).await?;
+        self.cluster.net.drop_large_packets(paths);
+        Ok(())
     }
 
     async fn slow_down_all(&mut self) -> Result<(), Violation> {
@@ -255,10 +269,11 @@ impl Trial<'_, '_> {
             self.cluster.disk(node).set_capacity(u64::MAX);
         }
         self.expect("all nodes recover", RECOVERY_MAX, |trial| {
-            trial.replace_removed_nodes();
+            let are_members = trial.replace_removed_nodes();
             let nodes = trial.cluster.running.all();
             let mut members = nodes.iter().map(|(_, node)| node.membership());
-            nodes.len() == trial.cluster.nodes()
+            are_members
+                && nodes.len() == trial.cluster.nodes()
                 && trial.cluster.is_settled()
                 && members.all(|membership| {
                     let condition = membership.member().health().own();

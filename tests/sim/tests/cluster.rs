@@ -171,6 +171,12 @@ fn serves_with_each_lasting_fault() {
 }
 
 #[test]
+fn a_lagging_voter_does_not_keep_a_failed_leader() {
+    let plan = Plan { events: 1, ..lasting(&[LastingFault::SmallPacketsAndLag]) };
+    cover_plan(2, plan, |sum| first_zero!(sum.confirmed));
+}
+
+#[test]
 fn elects_on_slow_disks() {
     let plan = Plan { events: 1, ..lasting(&[LastingFault::SlowElection]) };
     cover_plan(3, plan, |sum| first_zero!(sum.confirmed));

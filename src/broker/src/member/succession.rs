@@ -63,9 +63,21 @@ pub(super) fn is_in_sync(member: &Member, status: &ClusterStatus, peer: &PeerSta
 
 /// Whether the other voters can elect a leader and commit without this node.
 pub(super) fn others_have_majority(member: &Member, status: &ClusterStatus) -> bool {
-    let in_sync = other_voters(status).filter(|peer| is_in_sync(member, status, peer));
-    let in_sync: Vec<MemberId> = in_sync.map(|peer| peer.peer.id).collect();
-    in_sync.iter().any(|id| connected(member, *id, in_sync.iter().copied()) >= majority(status))
+    form_majority(member, status, |peer| is_in_sync(member, status, peer))
+}
+
+/// The same, if voters that lag may first catch up from the next leader.
+pub(super) fn others_can_elect(member: &Member, status: &ClusterStatus) -> bool {
+    form_majority(member, status, |peer| fitness(member, peer.peer.id) > Fitness::Failed)
+}
+
+fn form_majority(
+    member: &Member,
+    status: &ClusterStatus,
+    counts: impl Fn(&&PeerStatus) -> bool,
+) -> bool {
+    let ids: Vec<MemberId> = other_voters(status).filter(counts).map(|peer| peer.peer.id).collect();
+    ids.iter().any(|id| connected(member, *id, ids.iter().copied()) >= majority(status))
 }
 
 /// With how many of `voters` a `candidate` can open new connections in both directions.

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::readiness::Readiness;
 use super::succession::{
-    best, can_hand_over, fitness, is_heard, is_in_sync, is_near, other_voters, others_have_majority,
+    best, can_hand_over, fitness, is_heard, is_in_sync, is_near, other_voters, others_can_elect,
+    others_have_majority,
 };
 use crate::barrier::Barrier;
 use crate::clock::{Clocks, distance};
@@ -128,8 +129,11 @@ impl Supervisor {
     ) -> Option<(MemberId, Problem)> {
         let (member, confirmations) = (&self.member, std::mem::take(&mut self.confirmations));
         let problem = own.problems().next().filter(|_| status.role == Role::Leader)?;
-        // A failed node may be unable to vote.
-        if own.fitness() == Fitness::Failed && !others_have_majority(member, status) {
+        // A failed node may be unable to vote. Lagging voters can be the cause of a stall, but they
+        // never catch up from a leader whose disk or network has failed.
+        let suffice =
+            if problem == Problem::Stalled { others_have_majority } else { others_can_elect };
+        if own.fitness() == Fitness::Failed && !suffice(member, status) {
             return None;
         }
         let candidates = other_voters(status).filter(|peer| {

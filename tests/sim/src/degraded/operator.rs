@@ -76,17 +76,23 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Empties the nodes that are no longer members, so that they join again.
-    pub(super) fn replace_removed_nodes(&mut self) {
-        let Some(leader) = self.leader().filter(|_| self.cluster.is_settled()) else { return };
-        let status = leader.membership().status();
+    /// Empties the nodes that are no longer members, so that they join again. Returns whether all
+    /// are members: a removed replica stays ready for some seconds.
+    pub(super) fn replace_removed_nodes(&mut self) -> bool {
+        let Some(leader) = self.leader().filter(|_| self.cluster.is_settled()) else {
+            return false;
+        };
+        let (status, mut are_members) = (leader.membership().status(), true);
         for node in 0..self.cluster.nodes() {
             let id = self.cluster.members.of(node).member();
-            if status.committed == status.last && status.peers.iter().all(|it| it.peer.id != id) {
+            let is_member = status.peers.iter().any(|it| it.peer.id == id);
+            are_members &= is_member;
+            if status.committed == status.last && !is_member {
                 self.cluster.end(node, false, Duration::ZERO);
                 self.cluster.empty(node);
             }
         }
+        are_members
     }
 }
 

@@ -1,11 +1,13 @@
 //! Clients that connect to a standby, which forwards them with the production tunnels.
 
 use std::future::ready;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_cluster::member::{Role, RoleState};
 use isthmus_cluster::peer::{BoxedStream, ClientHeader, Dialer, relay};
+use tokio::time::sleep;
 
 use super::Protocol;
 
@@ -35,7 +37,7 @@ pub(super) async fn accept(
     mut stream: BoxedStream,
     on_forwarded: impl FnOnce(),
 ) {
-    let mut role_state = broker.membership().expect("a member").member().role_state();
+    let role_state = broker.membership().expect("a member").member().role_state();
     let RoleState { role, leader, .. } = role_state.borrow().clone();
     let Some((member, address)) = leader.as_ref().filter(|_| role != Role::Leader) else {
         return serve(broker, header, stream).await;
@@ -46,9 +48,15 @@ pub(super) async fn accept(
         let is_served = || ready(there.tunnel.as_ref().is_none_or(|it| !it.has_ended()));
         relay(&mut stream, &mut there.io, is_served).await;
     };
+    // Polled, because a `watch` wakes the clients in a random order, which would not replay.
+    let leader_changes = async {
+        while role_state.borrow().leader == leader {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
     tokio::select! {
         biased;
-        _ = role_state.wait_for(|now| now.leader != leader) => {}
+        () = leader_changes => {}
         () = forward => {}
     }
 }
