@@ -22,6 +22,8 @@ pub(super) const REASON_MAX: usize = 4 << 10;
 pub(super) const CLIENT_HEADER_MAX: usize = 64 << 10;
 /// Payloads from this size on are sent without copying; smaller ones are copied into one buffer.
 const SHARED_MIN: usize = 2 << 10;
+/// Smaller bodies are copied out of the receive buffer.
+const SMALL: usize = READ / 4;
 /// Bodies from this size on take the receive buffer with them.
 const LARGE: usize = 4 << 20;
 /// How much is read at once.
@@ -101,6 +103,8 @@ impl Inbox {
         }
         self.0.advance(HEADER);
         let body = self.0.split_to(len).freeze();
+        // A cached log entry would otherwise keep the whole buffer, and its heartbeats, in memory.
+        let body = if len < SMALL { Bytes::copy_from_slice(&body) } else { body };
         if len >= LARGE {
             // Otherwise later frames would share this large buffer and keep it in memory.
             self.0 = BytesMut::from(&self.0[..]);
@@ -241,6 +245,18 @@ mod tests {
             }
             assert_eq!(frames, bodies, "in pieces of {piece}");
             assert!(inbox.into_rest().is_empty());
+        }
+    }
+
+    #[test]
+    fn small_bodies_do_not_keep_the_buffer() {
+        for (len, is_shared) in [(1, false), (SMALL - 1, false), (SMALL, true)] {
+            let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+            outbox.frame(Kind::Append, 1, vec![7; len].into());
+            inbox.space().extend_from_slice(&sent(&mut outbox));
+            let body = inbox.next().expect("valid").expect("complete").body;
+            assert_eq!(body, vec![7; len]);
+            assert_eq!(!body.is_unique(), is_shared, "{len} bytes");
         }
     }
 
