@@ -46,6 +46,8 @@ pub enum LastingFault {
     SmallPackets,
     /// The same for the leader, from a moment when one voter lags.
     SmallPacketsAndLag,
+    /// The leader's disk hangs while one voter lags.
+    HangingDiskAndLag,
     /// All voters but one stop, so no node may be ready.
     LostMajority,
     /// An operator runs random commands, sometimes while a node has failed.
@@ -66,6 +68,7 @@ impl LastingFault {
         Self::Partition,
         Self::SmallPackets,
         Self::SmallPacketsAndLag,
+        Self::HangingDiskAndLag,
         Self::LostMajority,
         Self::Operator,
         Self::SlowElection,
@@ -116,11 +119,7 @@ impl Trial<'_, '_> {
                 self.maybe_restart(node);
                 self.provoke_election(node).await?;
             }
-            LastingFault::HangingDisk => {
-                let speed = if self.rng.chance(50) { Speed::Hanging } else { Speed::HangingSyncs };
-                self.cluster.set_speed(node, speed);
-                self.expect_other_leader(node).await?;
-            }
+            LastingFault::HangingDisk => self.hang_disk(node).await?,
             LastingFault::SlowDisk => {
                 let sync = Duration::from_millis(2000 + self.rng.below(3000));
                 self.cluster.set_speed(node, Speed::Slow(sync));
@@ -143,7 +142,17 @@ impl Trial<'_, '_> {
                 let paths = self.paths_of(node);
                 self.cluster.net.drop_large_packets(paths);
             }
-            LastingFault::SmallPacketsAndLag => self.strand_voter().await?,
+            LastingFault::SmallPacketsAndLag => {
+                if let Some(leader) = self.strand_voter().await? {
+                    let voters = others(self.cluster.setup.nodes, leader);
+                    self.cluster.net.drop_large_packets(voters.map(|to| (leader, to)).collect());
+                }
+            }
+            LastingFault::HangingDiskAndLag => {
+                if let Some(leader) = self.strand_voter().await? {
+                    self.hang_disk(leader).await?;
+                }
+            }
             LastingFault::LostMajority => {
                 for other in others(self.cluster.setup.nodes, node) {
                     self.cluster.end(other, self.rng.chance(50), UNTIL_HEALED);
@@ -199,14 +208,19 @@ impl Trial<'_, '_> {
         paths
     }
 
-    async fn strand_voter(&mut self) -> Result<(), Violation> {
-        let Some(&leader) = self.cluster.running.acting().first() else { return Ok(()) };
-        let paths: Vec<_> =
-            others(self.cluster.setup.nodes, leader).map(|to| (leader, to)).collect();
-        self.cluster.net.drop_large_packets(paths[..1].to_vec());
+    async fn hang_disk(&mut self, node: usize) -> Result<(), Violation> {
+        let speed = if self.rng.chance(50) { Speed::Hanging } else { Speed::HangingSyncs };
+        self.cluster.set_speed(node, speed);
+        self.expect_other_leader(node).await
+    }
+
+    /// Makes one voter lag, and returns the leader if there is one.
+    async fn strand_voter(&mut self) -> Result<Option<usize>, Violation> {
+        let Some(&leader) = self.cluster.running.acting().first() else { return Ok(None) };
+        let voter = others(self.cluster.setup.nodes, leader).take(1);
+        self.cluster.net.drop_large_packets(voter.map(|to| (leader, to)).collect());
         self.wait(Duration::from_millis(500)).await?;
-        self.cluster.net.drop_large_packets(paths);
-        Ok(())
+        Ok(Some(leader))
     }
 
     async fn slow_down_all(&mut self) -> Result<(), Violation> {

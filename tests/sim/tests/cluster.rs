@@ -172,8 +172,10 @@ fn serves_with_each_lasting_fault() {
 
 #[test]
 fn a_lagging_voter_does_not_keep_a_failed_leader() {
-    let plan = Plan { events: 1, ..lasting(&[LastingFault::SmallPacketsAndLag]) };
-    cover_plan(2, plan, |sum| first_zero!(sum.confirmed));
+    for kind in &[LastingFault::SmallPacketsAndLag, LastingFault::HangingDiskAndLag] {
+        let plan = Plan { events: 1, ..lasting(std::slice::from_ref(kind)) };
+        cover_plan(2, plan, |sum| first_zero!(sum.confirmed));
+    }
 }
 
 #[test]
