@@ -7,7 +7,7 @@ use super::planted::Bug;
 use super::world::World;
 use crate::end::{LeaseTerms, Received, Source, Window, Work};
 use crate::message::{Message, Receipt};
-use crate::meter::Meter;
+use crate::meter::{Meter, State};
 
 pub(super) struct Observed {
     source: Box<dyn Source>,
@@ -86,7 +86,14 @@ impl Source for Observed {
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
-        self.session.world.lock().oracle.check_in_flight(self.meter.lock().in_flight);
+        let (state, in_flight) = {
+            let stats = self.meter.lock();
+            (stats.state, stats.in_flight)
+        };
+        // A restart resets the statistics before the old pump has stopped.
+        if state != State::Starting {
+            self.session.world.lock().oracle.check_in_flight(in_flight);
+        }
         self.source.tick()
     }
 

@@ -287,6 +287,15 @@ impl Scenario {
                 content: if rng.chance(odd_percent) { pick(rng, &odd) } else { Content::Valid },
             });
         }
+        if self.function.gets_kinesis_events {
+            // If every shard is blocked, no probe can tell bad messages from an outage.
+            for number in 0..self.messages.len() {
+                let Publish { group, content, .. } = self.messages[number];
+                if content == Content::Disconnects && self.lane(group) == self.lane(0) {
+                    self.messages[number].content = Content::Valid;
+                }
+            }
+        }
         self.messages.sort_by_key(|message| message.at);
         // Interruptions matter most while messages are in flight.
         for (at, _) in self.interruptions.iter_mut().step_by(2) {
