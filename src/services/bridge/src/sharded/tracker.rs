@@ -216,7 +216,10 @@ impl Tracker {
         shard.read_ms = shard.pending.front().map_or(shard.read_ms, |first| first.read_ms);
         shard.in_doubt += shard.pending.len();
         self.ahead -= shard.pending.len();
-        shard.failures.clear();
+        // Records that were not read again yet keep their counts. Those of expired ones add up.
+        if shard.failures.len() > AHEAD_MAX {
+            shard.failures.clear();
+        }
         for Pending { id, is_settled, failures, .. } in shard.pending.drain(..) {
             if is_settled {
                 self.skipped.insert(id as u64);

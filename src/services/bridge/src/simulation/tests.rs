@@ -80,6 +80,13 @@ fn random_stream_to_function() {
 }
 
 #[test]
+fn attempts_survive_a_partial_reread_of_a_shard() {
+    let mut scenario = Scenario::random(6_812_000_005, STREAMS, &[Function]);
+    scenario.faults.clear();
+    check(&scenario, Duration::MAX);
+}
+
+#[test]
 fn a_seed_replays() {
     let events = |seed| {
         let scenario = Scenario::random(seed, &[Remote, Stream { shards: 3 }], &[Sqs, Function]);
