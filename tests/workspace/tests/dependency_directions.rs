@@ -24,6 +24,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-pattern", &[]),
     ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
+    ("isthmus-upgrade", &["isthmus-model", "isthmus-core"]),
     ("isthmus-storage", &["isthmus-ciphers"]),
     ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound"]),
@@ -39,6 +40,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-model",
             "isthmus-contract",
             "isthmus-core",
+            "isthmus-upgrade",
             "isthmus-storage",
             "isthmus-cluster",
             "isthmus-platform",
@@ -59,7 +61,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "isthmus-definitions",
-        &["isthmus-api", "isthmus-model", "isthmus-contract", "isthmus-auth", "isthmus-broker"],
+        &[
+            "isthmus-api",
+            "isthmus-model",
+            "isthmus-contract",
+            "isthmus-auth",
+            "isthmus-broker",
+            "isthmus-upgrade",
+        ],
     ),
     ("isthmus-query-protocol", &[]),
     (

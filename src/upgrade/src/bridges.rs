@@ -1,0 +1,5 @@
+//! Converts bridges.
+
+use crate::Conversion;
+
+pub(crate) fn convert(_: &mut Conversion) {}

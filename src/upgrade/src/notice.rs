@@ -1,0 +1,38 @@
+//! What an operator is told about an upgrade.
+
+use std::fmt;
+
+/// What the upgrade does with an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    /// It is converted, and waits until an operator resumes it.
+    Pause,
+    /// It is converted, or another object is created for it, so that it keeps working.
+    Convert,
+    /// It is stored as before, but has another effect now.
+    Review,
+}
+
+/// One object that the upgrade affects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Notice {
+    /// What happens to it.
+    pub action: Action,
+    /// Its kind and name, such as `policy 'retries' in vhost '/'`.
+    pub object: String,
+    /// What changes and why, and what the operator should do.
+    pub detail: String,
+}
+
+impl Notice {
+    /// A notice about the object `name` of a virtual host. `kind` is a noun such as `bridge`.
+    pub fn new(action: Action, kind: &str, vhost: &str, name: &str, detail: String) -> Notice {
+        Notice { action, object: format!("{kind} '{name}' in vhost '{vhost}'"), detail }
+    }
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.object, self.detail)
+    }
+}

@@ -1,0 +1,5 @@
+//! Converts queries.
+
+use crate::Conversion;
+
+pub(crate) fn convert(_: &mut Conversion) {}
