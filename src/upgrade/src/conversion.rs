@@ -29,6 +29,8 @@ pub(crate) struct Queue {
 #[derive(Debug)]
 pub struct Conversion {
     pub(crate) origin: Origin,
+    /// Whether a member with release 0.5 can still become the leader.
+    pub(crate) keeps_format_6: bool,
     disabled: Vec<Flag>,
     settings: BTreeMap<SettingKey, Arc<Table>>,
     /// By virtual host and name.
@@ -41,6 +43,7 @@ impl Conversion {
     pub(crate) fn new(origin: Origin, disabled: Vec<Flag>) -> Conversion {
         Conversion {
             origin,
+            keeps_format_6: false,
             disabled,
             settings: BTreeMap::new(),
             queues: BTreeMap::new(),

@@ -3,7 +3,7 @@
 use isthmus_model::{SettingKey, SettingKind};
 
 macro_rules! flags {
-    ($($flag:ident = $name:literal,)+) => {
+    ($($flag:ident = $name:literal since $release:literal,)+) => {
         /// A behaviour flag.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Flag {
@@ -16,48 +16,53 @@ macro_rules! flags {
             pub(crate) fn name(self) -> &'static str {
                 [$($name),+][self as usize]
             }
+
+            /// The minor version of the first release that had the flag.
+            pub(crate) fn release(self) -> u32 {
+                [$($release),+][self as usize]
+            }
         }
     };
 }
 
 flags! {
-    AwsSemantics = "aws-semantics",
-    BridgeBufferMarks = "bridge-buffer-marks",
-    BridgeEnvelopes = "bridge-envelopes",
-    BridgePassthrough = "bridge-passthrough",
-    ClientDefaults = "client-defaults",
-    ExchangeSubscriptions = "exchange-subscriptions",
-    FirehoseWithoutS3 = "firehose-without-s3",
-    FleetProtection = "fleet-protection",
-    ForwardingPermissions = "forwarding-permissions",
-    JmsDeadLetters = "jms-dead-letters",
-    LinkBufferPolicies = "link-buffer-policies",
-    LinkDiversion = "link-diversion",
-    MqttOfflineQos0 = "mqtt-offline-qos0",
-    NonDurableExchanges = "non-durable-exchanges",
-    OauthRoutingKeys = "oauth-routing-keys",
-    PipelineDefaults = "pipeline-defaults",
-    PolicyPermissions = "policy-permissions",
-    PolicyQueueTypes = "policy-queue-types",
-    PolicyTtlBacklog = "policy-ttl-backlog",
-    PrivateSubscriptions = "private-subscriptions",
-    ProxyVariables = "proxy-variables",
-    QueueTrash = "queue-trash",
-    QuorumPriorities = "quorum-priorities",
-    RabbitmqSemantics = "rabbitmq-semantics",
-    ReservedUserNames = "reserved-user-names",
-    ShardEnd = "shard-end",
-    SignedEnvelopes = "signed-envelopes",
-    SqlSemantics = "sql-semantics",
-    SqsQueueSettings = "sqs-queue-settings",
-    StreamArguments = "stream-arguments",
-    StreamChunkFilters = "stream-chunk-filters",
-    StreamPolicyRetention = "stream-policy-retention",
-    StrictListeners = "strict-listeners",
-    TransientStorage = "transient-storage",
-    TypedSelectors = "typed-selectors",
-    VirtualTopicQueues = "virtual-topic-queues",
-    VirtualTopicWildcards = "virtual-topic-wildcards",
+    AwsSemantics = "aws-semantics" since 5,
+    BridgeBufferMarks = "bridge-buffer-marks" since 5,
+    BridgeEnvelopes = "bridge-envelopes" since 3,
+    BridgePassthrough = "bridge-passthrough" since 3,
+    ClientDefaults = "client-defaults" since 5,
+    ExchangeSubscriptions = "exchange-subscriptions" since 4,
+    FirehoseWithoutS3 = "firehose-without-s3" since 4,
+    FleetProtection = "fleet-protection" since 5,
+    ForwardingPermissions = "forwarding-permissions" since 4,
+    JmsDeadLetters = "jms-dead-letters" since 3,
+    LinkBufferPolicies = "link-buffer-policies" since 4,
+    LinkDiversion = "link-diversion" since 4,
+    MqttOfflineQos0 = "mqtt-offline-qos0" since 4,
+    NonDurableExchanges = "non-durable-exchanges" since 4,
+    OauthRoutingKeys = "oauth-routing-keys" since 4,
+    PipelineDefaults = "pipeline-defaults" since 5,
+    PolicyPermissions = "policy-permissions" since 4,
+    PolicyQueueTypes = "policy-queue-types" since 4,
+    PolicyTtlBacklog = "policy-ttl-backlog" since 4,
+    PrivateSubscriptions = "private-subscriptions" since 3,
+    ProxyVariables = "proxy-variables" since 3,
+    QueueTrash = "queue-trash" since 5,
+    QuorumPriorities = "quorum-priorities" since 4,
+    RabbitmqSemantics = "rabbitmq-semantics" since 5,
+    ReservedUserNames = "reserved-user-names" since 4,
+    ShardEnd = "shard-end" since 4,
+    SignedEnvelopes = "signed-envelopes" since 3,
+    SqlSemantics = "sql-semantics" since 4,
+    SqsQueueSettings = "sqs-queue-settings" since 3,
+    StreamArguments = "stream-arguments" since 3,
+    StreamChunkFilters = "stream-chunk-filters" since 4,
+    StreamPolicyRetention = "stream-policy-retention" since 4,
+    StrictListeners = "strict-listeners" since 3,
+    TransientStorage = "transient-storage" since 5,
+    TypedSelectors = "typed-selectors" since 3,
+    VirtualTopicQueues = "virtual-topic-queues" since 3,
+    VirtualTopicWildcards = "virtual-topic-wildcards" since 4,
 }
 
 impl Flag {

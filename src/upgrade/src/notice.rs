@@ -29,6 +29,16 @@ impl Notice {
     pub fn new(action: Action, kind: &str, vhost: &str, name: &str, detail: String) -> Notice {
         Notice { action, object: format!("{kind} '{name}' in vhost '{vhost}'"), detail }
     }
+
+    /// Writes it to the broker's log.
+    pub fn log(&self) {
+        let Notice { object, detail, .. } = self;
+        match self.action {
+            Action::Pause => tracing::warn!(object, detail, "upgrade: converted and paused"),
+            Action::Convert => tracing::info!(object, detail, "upgrade: converted"),
+            Action::Review => tracing::warn!(object, detail, "upgrade: has another effect now"),
+        }
+    }
 }
 
 impl fmt::Display for Notice {

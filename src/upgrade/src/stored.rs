@@ -8,11 +8,16 @@ use crate::conversion::Origin;
 use crate::{Conversion, Flag};
 
 impl Conversion {
-    /// Converts the definitions of a ledger before format 7.
+    /// What a single node would convert in a ledger before format 7.
     pub fn of_ledger(ledger: &Ledger) -> Conversion {
+        Conversion::of_ledger_in(ledger, false)
+    }
+
+    fn of_ledger_in(ledger: &Ledger, keeps_format_6: bool) -> Conversion {
         let settings = ledger.settings();
         let disabled = Flag::ALL.iter().copied().filter(|flag| settings.get(&flag.key()).is_none());
         let mut conversion = Conversion::new(Origin::Stored, disabled.collect());
+        conversion.keeps_format_6 = keeps_format_6;
         for (key, value) in settings.iter() {
             conversion.add_setting(key.clone(), Arc::clone(value));
         }

@@ -24,7 +24,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-pattern", &[]),
     ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
-    ("isthmus-upgrade", &["isthmus-model", "isthmus-core"]),
+    ("isthmus-upgrade", &["isthmus-model", "isthmus-contract", "isthmus-core"]),
     ("isthmus-storage", &["isthmus-ciphers"]),
     ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound"]),

@@ -15,15 +15,13 @@ use serde_json::{Map, Value, json};
 
 use crate::left_out::{CORRECT, refused};
 use crate::objects::queue::{self, QueueBody};
-use crate::objects::{
-    behaviour, binding, exchange, parameter, permission, policy, query, user, vhost,
-};
+use crate::objects::{binding, exchange, parameter, permission, policy, query, user, vhost};
 use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Link, Plan, Stage};
 use crate::{AwsSections, Document, LeftOut, LeftOutCode, RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
-const OF_BROKER: [&str; 8] = [
+const OF_BROKER: [&str; 7] = [
     "vhosts",
     "users",
     "permissions",
@@ -31,7 +29,6 @@ const OF_BROKER: [&str; 8] = [
     "global_parameters",
     "iam_users",
     "iam_roles",
-    "behaviours",
 ];
 
 /// What a document is checked against.
@@ -44,7 +41,6 @@ pub(crate) struct Existing {
     pub(crate) hashing: Hashing,
     /// Names that new users cannot have, with the reasons.
     pub(crate) reserved_users: HashMap<String, String>,
-    pub(crate) has_format_4: bool,
     /// Whether bridges and upstreams without an owner are started.
     pub(crate) starts_links: bool,
 }
@@ -52,7 +48,7 @@ pub(crate) struct Existing {
 /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
 /// as long as it takes to compile patterns and to hash passwords.
 pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing) -> Plan {
-    let mut document = document.0;
+    let Document(mut document, conversions) = document;
     // In exports of one virtual host the objects do not name it. Since 4.0 the document does.
     let original = document.get("original_vhost_name").and_then(Value::as_str);
     let default_vhost = vhost.or(original).map(str::to_owned);
@@ -77,7 +73,7 @@ pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing)
         aws: AwsSections::default(),
         left_out: Vec::new(),
     };
-    checker.check(document, own)
+    Plan { conversions, ..checker.check(document, own) }
 }
 
 struct Checker {
@@ -169,7 +165,6 @@ impl Checker {
                 self.topic_permissions(&mut document),
                 self.section(&mut document, "permissions", Checker::permission),
                 self.section(&mut document, "global_parameters", Checker::global_parameter),
-                self.section(&mut document, "behaviours", Checker::behaviour),
             ];
         }
         plan.settings.extend([
@@ -233,7 +228,7 @@ impl Checker {
 
     /// Ensures that an object names a virtual host that exists, if it belongs to one.
     fn resolve_vhost(&self, section: &str, entry: &mut Value) -> Result<(), LeftOut> {
-        if ["vhosts", "users", "global_parameters", "iam_users", "behaviours"].contains(&section) {
+        if ["vhosts", "users", "global_parameters", "iam_users"].contains(&section) {
             return Ok(());
         }
         if let Value::Object(fields) = &mut *entry
@@ -391,9 +386,6 @@ impl Checker {
         let table = iam::table(&key, entry, &self.existing.directory).map_err(|error| {
             LeftOut::new(section, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
-        if !self.existing.has_format_4 {
-            iam::check_before_format_4(&table).map_err(|error| refused(section, entry, &error))?;
-        }
         if let Some(user) = user::owner(&key, &table) {
             self.must_exist(section, entry, user)?;
         }
@@ -476,13 +468,6 @@ impl Checker {
             Job { section: SECTION, entry, change }
         };
         merged.into_iter().map(job).collect()
-    }
-
-    fn behaviour(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
-        const SECTION: &str = "behaviours";
-        let (key, value) = behaviour::setting(name(SECTION, entry)?, entry)
-            .map_err(|why| refused(SECTION, entry, &CommandError::Invalid(why)))?;
-        Ok(Some(Change::Manage(ManageOp::Set { key, value: value.map(Arc::new) })))
     }
 
     fn global_parameter(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
@@ -593,10 +578,6 @@ impl Checker {
         iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
             LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
-        if !self.existing.has_format_4 {
-            iam::check_queue_policy_before_format_4(&entry["attributes"]["Policy"])
-                .map_err(|error| refused("queues", entry, &error))?;
-        }
         let change = match entry["attributes"].as_object().cloned().map(convert::table) {
             Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },
             None => TopologyChange::DeclareQueue(def),

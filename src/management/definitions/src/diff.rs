@@ -15,16 +15,8 @@ use crate::preview::accepted_policy;
 use crate::{Definitions, Document, Error, Plan, RESERVED_PREFIX, unsupported};
 
 /// The sections whose values cannot contain a secret.
-const SHOWN: [&str; 8] = [
-    "vhosts",
-    "permissions",
-    "topic_permissions",
-    "policies",
-    "exchanges",
-    "queues",
-    "bindings",
-    "behaviours",
-];
+const SHOWN: [&str; 7] =
+    ["vhosts", "permissions", "topic_permissions", "policies", "exchanges", "queues", "bindings"];
 
 /// What an omitted field means. Others keep the broker's value, and are not compared.
 fn defaults(section: &str) -> Value {
@@ -138,18 +130,13 @@ fn changed_values(section: &str, mut old: Object, mut new: Object) -> Vec<ValueC
 fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> Vec<Difference> {
     let mut all = Vec::new();
     for section in sections().filter(|section| document.0.contains_key(*section)) {
-        // An export has only the disabled flags.
-        let is_absent =
-            |new: &Object| section == "behaviours" && new.get("enabled") == Some(&json!(true));
         let mut existing = by_identity(export, section, vhost);
         let mut add = |kind, object, values| {
             all.push(Difference { kind, section: section.to_owned(), object, values });
         };
         for (key, (id, new)) in by_identity(document, section, vhost) {
             let Some((_, old)) = existing.remove(&key) else {
-                if !is_absent(&new) {
-                    add(DifferenceKind::Missing, id, Vec::new());
-                }
+                add(DifferenceKind::Missing, id, Vec::new());
                 continue;
             };
             match changed_values(section, old, new) {
@@ -198,8 +185,7 @@ impl Definitions {
                 (differences, document.unknown_fields(), document)
             });
             let (differences, unknown_fields, document) = comparing.await?;
-            let Plan { settings, mut left_out, disables, guard, .. } =
-                self.plan(document, vhost).await?;
+            let Plan { settings, mut left_out, guard, .. } = self.plan(document, vhost).await?;
             let (_, stored) = self.snapshot().await?;
             drop(guard);
             let checking = blocking(move || {
@@ -213,7 +199,7 @@ impl Definitions {
                 differences,
                 left_out,
                 unknown_fields,
-                disabled_behaviours: disables.iter().map(|flag| flag.name().to_owned()).collect(),
+                disabled_behaviours: Vec::new(),
                 removed_passwords: lockouts.removed_passwords,
                 removes_last_administrator: lockouts.removes_last_administrator,
                 effects: self.policy_effects(policies).await?,

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use isthmus_api::json_size;
 use isthmus_api::users::PutUser;
 use isthmus_model::Behaviour;
+use isthmus_upgrade::{Notice, convert_document};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -26,10 +27,11 @@ const OBJECTS: [&str; 5] = [
 /// only by an import or a [`preview`](crate::preview).
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
-pub struct Document(pub(crate) Map<String, Value>);
+pub struct Document(pub(crate) Map<String, Value>, #[serde(skip)] pub(crate) Vec<Notice>);
 
 impl Document {
-    /// Parses a file in UTF-8 or UTF-16, as exported by Isthmus or by RabbitMQ.
+    /// Parses a file in UTF-8 or UTF-16, as exported by Isthmus or by RabbitMQ. Definitions of
+    /// earlier releases are converted.
     ///
     /// # Errors
     /// If it is not a JSON object.
@@ -43,7 +45,8 @@ impl Document {
         match serde_json::from_str(&text) {
             Ok(Value::Object(mut document)) => {
                 restore_objects(&mut document);
-                Ok(Document(document))
+                let conversions = convert_document(&mut document);
+                Ok(Document(document, conversions))
             }
             Ok(_) => Err(invalid("the document must be a JSON object".to_owned())),
             Err(error) => Err(invalid(format!("the document is not valid JSON: {error}"))),
@@ -66,6 +69,11 @@ impl Document {
     /// Replaces a section, or a field such as `product_name`.
     pub fn set(&mut self, name: &str, value: impl Into<Value>) {
         self.0.insert(name.to_owned(), value.into());
+    }
+
+    /// What [`Document::parse`] has converted.
+    pub fn conversions(&self) -> &[Notice] {
+        &self.1
     }
 
     /// The behaviour flags that are disabled once the whole document is imported.

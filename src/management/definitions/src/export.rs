@@ -12,9 +12,7 @@ use isthmus_model::{
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
-use crate::objects::{
-    behaviour, binding, exchange, iam, parameter, permission, policy, queue, user, vhost,
-};
+use crate::objects::{binding, exchange, iam, parameter, permission, policy, queue, user, vhost};
 use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 
 /// Queues whose attributes are looked up in one turn of the broker.
@@ -105,7 +103,6 @@ fn add_settings(document: &mut Document, settings: &Settings, vhosts: &[Arc<str>
     for (section, objects) in [
         ("iam_users", iam::all(settings, SettingKind::IdentityPolicy)),
         ("iam_roles", iam::all(settings, SettingKind::Role)),
-        ("behaviours", behaviour::disabled(settings)),
     ] {
         // Without these the document is what tools for RabbitMQ expect.
         if !objects.is_empty() {

@@ -10,7 +10,7 @@ use crate::check::{Existing, check};
 use crate::definitions::blocking;
 use crate::ownership::Orphans;
 use crate::plan::{Change, Job, Stage};
-use crate::{Definitions, Document, Error, LeftOut, Plan, apply, aws};
+use crate::{Definitions, Document, Error, LeftOut, Notice, Plan, apply, aws};
 
 impl Definitions {
     /// Checks `document` against the broker, and changes nothing. With `vhost`, all objects go to
@@ -34,11 +34,8 @@ impl Definitions {
             let mut existing = self.existing(reserved).await?;
             // So that the document can give a query back to its owner.
             existing.parameters.extend(disowned.iter().cloned());
-            let (_, settings) = self.snapshot().await?;
-            let mut disables = document.disabled_behaviours();
-            disables.retain(|flag| vhost.is_none() && settings.is_enabled(*flag));
             let plan = blocking(move || check(document, vhost.as_deref(), existing)).await?;
-            Ok(Plan { guard: Some(guard), disowned, disables, ..plan })
+            Ok(Plan { guard: Some(guard), disowned, ..plan })
         })
     }
 
@@ -57,15 +54,9 @@ impl Definitions {
                 guard,
                 user,
                 disowned,
-                disables,
+                conversions,
             } = plan;
-            // Logged first, because an import can be interrupted after it has changed a flag.
-            for flag in disables {
-                tracing::warn!(
-                    flag = flag.name(),
-                    "the import disables a behaviour flag; `isthmus behaviours enable` enables it again"
-                );
-            }
+            conversions.iter().for_each(Notice::log);
             self.store(disowned).await?;
             let is_policy = |job: &mut Job| matches!(job.change, Change::Policy(..));
             let mut policies: Stage =
@@ -117,7 +108,6 @@ impl Definitions {
             parameters,
             hashing,
             reserved_users,
-            has_format_4: self.broker.format().in_use >= isthmus_broker::FORMAT_4,
             starts_links: self.starts_links,
         })
     }

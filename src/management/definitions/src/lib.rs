@@ -63,6 +63,7 @@ pub use document::Document;
 pub use effects::{PolicyChange, effective_definition};
 pub use error::Error;
 pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
+pub use isthmus_upgrade::{Action, Notice};
 pub use links::{FILE_USER, Links};
 pub use ownership::{acts_as, owned_by};
 pub use plan::Plan;

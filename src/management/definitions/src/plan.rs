@@ -5,12 +5,12 @@ use std::sync::Arc;
 use isthmus_broker::User;
 use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
-use isthmus_model::{Behaviour, SettingKey, Table, TopologyChange};
+use isthmus_model::{SettingKey, Table, TopologyChange};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::ownership::Updates;
-use crate::{AwsSections, LeftOut, aws};
+use crate::{AwsSections, LeftOut, Notice, aws};
 
 /// A change, with the object in the document that asks for it.
 pub(crate) struct Job {
@@ -55,8 +55,7 @@ pub struct Plan {
     /// The sections that the AWS services check further.
     pub(crate) aws: AwsSections,
     pub(crate) left_out: Vec<LeftOut>,
-    /// The enabled behaviour flags that the import disables.
-    pub(crate) disables: Vec<Behaviour>,
+    pub(crate) conversions: Vec<Notice>,
     /// Settings must not change between the check and the import.
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
     /// Who imports; `None` for the broker itself.
@@ -80,6 +79,11 @@ impl Plan {
         let edits = self.links.iter().filter(|link| link.is_edit);
         let edits = edits.map(|link| ("parameters", &link.entry));
         jobs.map(|job| (job.section, &job.entry)).chain(aws).chain(edits)
+    }
+
+    /// The definitions of an earlier release that were converted.
+    pub fn conversions(&self) -> &[Notice] {
+        &self.conversions
     }
 
     /// What will not be imported. The broker may refuse more, for example a queue that exists with

@@ -26,7 +26,6 @@ pub fn preview(
 ) -> Result<Vec<LeftOut>, Error> {
     let existing = Existing {
         reserved_users: Default::default(),
-        has_format_4: true,
         starts_links: false,
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),

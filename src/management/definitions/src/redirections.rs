@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_broker::policy::{NameSet, Names, Need, Subject, Upstreams};
 use isthmus_broker::{Access, Denied, Policy, Settings, User, decide};
 use isthmus_model::jms::TOPIC_EXCHANGE;
-use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, Table, Value};
+use isthmus_model::{Action, CommandError, Resource, SettingKey, Table, Value};
 
 use crate::objects::parameter::{OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE};
 use crate::plan::{Change, Stage};
@@ -67,9 +67,7 @@ impl Definitions {
         key: &SettingKey,
         table: &Table,
     ) -> Result<(), CommandError> {
-        let is_guard = Policy::has_virtual_topics(table)
-            && self.broker.settings().borrow().is_enabled(Behaviour::VirtualTopicWildcards);
-        if !is_guard || is_administrator(user) {
+        if !Policy::has_virtual_topics(table) || is_administrator(user) {
             return Ok(());
         }
         self.check_policy_author(user, key, table).await
@@ -85,9 +83,8 @@ impl Definitions {
         user: &dyn User,
         vhost: &Arc<str>,
     ) -> Result<(), CommandError> {
-        let is_checked = self.broker.settings().borrow().is_enabled(Behaviour::PolicyPermissions);
         let need = Need::read_everything(UPSTREAM_SET_COMPONENT);
-        if !is_checked || is_administrator(user) || self.covers(user, vhost, &need) {
+        if is_administrator(user) || self.covers(user, vhost, &need) {
             return Ok(());
         }
         Err(CommandError::Refused(format!(
@@ -110,9 +107,6 @@ impl Definitions {
         }
         let settings = self.broker.inspect(|leader| leader.ledger().settings().clone()).await;
         let settings = settings.ok_or(CommandError::NotLeader)?;
-        if !settings.is_enabled(Behaviour::PolicyPermissions) {
-            return Ok(policy.needs());
-        }
         let mut needs = policy.policymaker_needs();
         if let Some(upstreams) = &policy.definition().upstreams
             && !has_known_source(&settings, user, vhost, upstreams)

@@ -4,7 +4,7 @@ use crate::left_out::CORRECT;
 use crate::{Document, LeftOut, LeftOutCode};
 
 /// What Isthmus and RabbitMQ export or read. Policies and the AWS sections check their own fields.
-const FIELDS: [(&str, &str); 10] = [
+const FIELDS: [(&str, &str); 9] = [
     (
         "vhosts",
         "name description tags default_queue_type metadata limits tracing protected_from_deletion",
@@ -14,7 +14,6 @@ const FIELDS: [(&str, &str); 10] = [
     ("topic_permissions", "user vhost exchange write read"),
     ("parameters", "vhost component name value"),
     ("global_parameters", "name value"),
-    ("behaviours", "name enabled"),
     ("exchanges", "vhost name type durable auto_delete internal arguments"),
     ("queues", "vhost name type durable auto_delete exclusive arguments attributes"),
     ("bindings", "vhost source destination destination_type routing_key arguments properties_key"),

@@ -1,8 +1,7 @@
 //! Behaviour flags.
 
-use isthmus_broker::Settings;
 use isthmus_model::{Behaviour, SettingKey, Table};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The setting that gives the flag `name` the state in `given`.
 ///
@@ -15,10 +14,4 @@ pub fn setting(name: &str, given: &Value) -> Result<(SettingKey, Option<Table>),
     })?;
     let enabled = given["enabled"].as_bool().ok_or("the field 'enabled' must be true or false")?;
     Ok((flag.key(), enabled.then(Table::default)))
-}
-
-/// The flags for an export: the disabled ones, since a new broker has all of them enabled.
-pub(crate) fn disabled(settings: &Settings) -> Vec<Value> {
-    let disabled = Behaviour::ALL.iter().filter(|flag| !settings.is_enabled(**flag));
-    disabled.map(|flag| json!({ "name": flag.name(), "enabled": false })).collect()
 }

@@ -22,7 +22,7 @@ use isthmus_broker::clients::Clients;
 use isthmus_broker::{Settings, Topology};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
-    BRIDGE_CLIENT_PREFIX, Behaviour, CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX,
+    BRIDGE_CLIENT_PREFIX, CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX,
     SettingKey, SettingKind, Table, Value,
 };
 
@@ -116,17 +116,8 @@ impl Snapshot {
             if objects.len() > LISTED_MAX {
                 listed = format!("{listed} and {} more", objects.len() - LISTED_MAX);
             }
-            if self.settings.is_enabled(Behaviour::ReservedUserNames) {
-                let reason = format!("an earlier user named '{user}' still owns {listed}");
-                reserved.insert(user.to_owned(), reason);
-            } else {
-                tracing::warn!(
-                    user,
-                    objects = listed,
-                    "a new user inherits objects of an earlier user with this name; enable the \
-                     behaviour flag reserved-user-names to prevent this"
-                );
-            }
+            let reason = format!("an earlier user named '{user}' still owns {listed}");
+            reserved.insert(user.to_owned(), reason);
         }
         reserved
     }
