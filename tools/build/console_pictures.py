@@ -28,7 +28,7 @@ def of_demo() -> None:
     with tempfile.TemporaryDirectory() as directory, Broker(Path(directory) / "data") as broker:
         address = f"http://127.0.0.1:{broker.ports['http']}/"
         environment = os.environ | {"ISTHMUS_URL": address}
-        subprocess.run([binary(), "cluster-name", "demo"], env=environment, check=True)
+        subprocess.run([binary(), "cluster-name", "update", "demo"], env=environment, check=True)
         with subprocess.Popen([binary(), "demo", "--faults"], env=environment) as demo:
             try:
                 time.sleep(WARM_UP_S)

@@ -32,7 +32,7 @@ fn queues_users_and_policies_are_managed() {
     let status = run(&program, &["status"]);
     assert!(status.contains("serving clients (single)"), "{status}");
 
-    run(&program, &["queues", "declare", "jobs/a", "--argument", "x-max-length=10"]);
+    run(&program, &["queues", "create", "jobs/a", "--argument", "x-max-length=10"]);
     let queues = run(&program, &["queues", "--vhost", "/"]);
     assert!(
         queues.lines().any(|line| line.contains("jobs/a") && line.contains("classic")),
@@ -42,16 +42,16 @@ fn queues_users_and_policies_are_managed() {
         serde_json::from_str(&run(&program, &["queues", "--json"])).expect("JSON");
     assert_eq!(json[0]["arguments"]["x-max-length"], 10);
 
-    run(&program, &["policies", "set", "short", "^jobs", "max-length=5", "--priority", "-1"]);
+    run(&program, &["policies", "create", "short", "^jobs", "max-length=5", "--priority", "-1"]);
     let policies = run(&program, &["policies"]);
     assert!(policies.contains("short") && policies.contains("{\"max-length\":5}"), "{policies}");
 
-    let added = command(&program, &["users", "add", "anna", "--tags", "administrator"])
+    let added = command(&program, &["users", "create", "anna", "--tags", "administrator"])
         .env("ISTHMUS_NEW_PASSWORD", "a good one")
         .output()
         .expect("it runs");
     ok(&added);
-    run(&program, &["permissions", "set", "anna", "--read", "^jobs", "--configure", "^jobs"]);
+    run(&program, &["permissions", "create", "anna", "--read", "^jobs", "--configure", "^jobs"]);
     let as_anna = |words: &[&str]| {
         let mut command = command(&program, words);
         command.args(["--user", "anna"]).env("ISTHMUS_PASSWORD", "a good one");
@@ -75,7 +75,7 @@ fn queues_users_and_policies_are_managed() {
 #[test]
 fn access_keys_are_made_and_outlive_a_restart() {
     let mut program = Program::start(&[], &[]);
-    let made = run(&program, &["access-keys", "add"]);
+    let made = run(&program, &["access-keys", "create"]);
     let words: Vec<&str> = made.lines().filter_map(|line| line.split('=').nth(1)).collect();
     let [id, secret] = words[..] else { panic!("{made}") };
     assert!(id.starts_with("ISTH") && secret.len() == 40, "{made}");
@@ -83,7 +83,7 @@ fn access_keys_are_made_and_outlive_a_restart() {
     let file = dir.path().join("secret").display().to_string();
     std::fs::write(&file, "mine\n").expect("written");
     std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("private");
-    run(&program, &["access-keys", "add", "guest", "--id", "AKIAMINE", "--secret-file", &file]);
+    run(&program, &["access-keys", "create", "guest", "--id", "AKIAMINE", "--secret-file", &file]);
     run(&program, &["access-keys", "disable", "AKIAMINE"]);
     run(&program, &["keys", "rotate"]);
     let ring = run(&program, &["keys"]);
@@ -100,7 +100,7 @@ fn access_keys_are_made_and_outlive_a_restart() {
     assert!(!list.contains(secret) && !list.contains("mine"), "{list}");
     assert!(has(&["guest", id, "true"]) && has(&["AKIAMINE", "false"]) && has(&["test"]), "{list}");
     for id in [id, "test"] {
-        run(&program, &["access-keys", "revoke", id]);
+        run(&program, &["access-keys", "delete", id]);
     }
     let list = run(&program, &["access-keys", "--json"]);
     let list: serde_json::Value = serde_json::from_str(&list).expect("JSON");
@@ -110,7 +110,7 @@ fn access_keys_are_made_and_outlive_a_restart() {
 #[test]
 fn messages_are_published_looked_at_and_taken() {
     let program = Program::start(&[], &[]);
-    run(&program, &["queues", "declare", "jobs"]);
+    run(&program, &["queues", "create", "jobs"]);
     for body in ["first", "second"] {
         run(&program, &["publish", "jobs", body, "--property", "message_id=7", "--header", "n=1"]);
     }
@@ -135,7 +135,7 @@ fn messages_are_published_looked_at_and_taken() {
 #[test]
 fn definitions_go_out_and_come_in() {
     let program = Program::start(&[], &[]);
-    run(&program, &["queues", "declare", "jobs"]);
+    run(&program, &["queues", "create", "jobs"]);
     let dir = tempfile::tempdir().expect("directory");
     let file = dir.path().join("definitions.json").display().to_string();
     run(&program, &["definitions", "export", &file]);
@@ -171,9 +171,9 @@ fn virtual_hosts_exchanges_and_bindings_are_managed() {
     assert!(fails("vhosts delete a/b").contains("protected"));
     assert!(run("vhosts").lines().any(|line| line.starts_with("a/b") && line.ends_with("Shop")));
 
-    run("exchanges declare events --type topic --vhost a/b");
+    run("exchanges create events --type topic --vhost a/b");
     assert!(run("exchanges --vhost a/b").contains("events"));
-    run("queues declare jobs --vhost a/b");
+    run("queues create jobs --vhost a/b");
     run("bindings create events jobs order/#.* --vhost a/b");
     run("bindings create events jobs order/#.* --argument n=1 --vhost a/b");
     run("bindings create events amq.fanout --to-exchange --vhost a/b");

@@ -290,7 +290,7 @@ fn distinguished_names_are_nobody_elses() {
     let names = ("auth.certificate_user", "distinguished_name".to_owned());
     let program = authority.start("server", &[auth, ca, names]);
     for user in ["O=Works, CN=old", "CN=new,O=Works"] {
-        manage(&program, &["users", "add", user, "--certificate", "--full-access", "/"]);
+        manage(&program, &["users", "create", user, "--certificate", "--full-access", "/"]);
     }
     for (name, is_user) in [("old", true), ("new", true), ("unknown", false), ("forged", false)] {
         let client = authority.client(Some((&authority, name)));
@@ -369,7 +369,7 @@ fn clients_that_are_revoked_before_their_first_words_cannot_log_in() {
     let any = ("listeners.anys", "127.0.0.1:0".to_owned());
     let tickets = ("listeners.tls13_tickets", "anys=true".to_owned());
     let program = authority.start("server", &[auth, ca, crls, names, timeout, any, tickets]);
-    manage(&program, &["users", "add", "CN=lost", "--certificate", "--full-access", "/"]);
+    manage(&program, &["users", "create", "CN=lost", "--certificate", "--full-access", "/"]);
     let client = authority.client(Some((&authority, "lost")));
     let name = ServerName::try_from("localhost").expect("a name");
     let socket = TcpStream::connect(("127.0.0.1", program.port("anys"))).expect("connected");

@@ -187,7 +187,7 @@ def test_the_command_line(near: Site, far: Site, name: str) -> None:
     assert "ACCESS_REFUSED" in cli("test", name, "-", code=1, dest_uri=wrong, **keys)
     assert '"body":"first"' in cli("test", name, "-", dest_uri=far.uri(), **keys)
     assert (near.count(name), far.count(name)) == (1, -1)
-    cli("set", name, "-", dest_uri=far.uri(), **keys)
+    cli("create", name, "-", dest_uri=far.uri(), **keys)
     cli("drain", name)
     near.wait(name, "drained")
     assert f"queue {name} at 127.0.0.1" in cli()

@@ -61,7 +61,7 @@ def test_the_workers_of_the_chart_run_queries(network, tmp_path):
     user, password = credentials(objects)[0]
     node = pod.container
     node.environment |= {"ISTHMUS_USER": user, "ISTHMUS_PASSWORD": password, "ISTHMUS_NEW_PASSWORD": "secret"}
-    assert node.exec("isthmus", "users", "add", "worker", "--tags=sql-worker").returncode == 0
+    assert node.exec("isthmus", "users", "create", "worker", "--tags=sql-worker").returncode == 0
 
     (container,) = template["spec"]["containers"]
     login = volume(tmp_path / "login", {"password": b"secret\n"})

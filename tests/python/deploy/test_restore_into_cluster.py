@@ -35,7 +35,7 @@ def test_a_backup_of_a_cluster_starts_a_new_one(tmp_path):
     old, new = with_tls(tmp_path / "old", ca), with_tls(tmp_path / "new", ca)
     try:
         leader = old.start().leader()
-        key = json.loads(isthmus("access-keys", "add", "--json", "--url", leader.url).stdout)
+        key = json.loads(isthmus("access-keys", "create", "--json", "--url", leader.url).stdout)
         with amqp(leader.amqp, LOGIN) as connection:
             channel = connection.channel()
             channel.confirm_delivery()

@@ -36,7 +36,7 @@ def rehearsal(new: Member, *words: str, seconds: int = 8) -> Iterator[Rehearsal]
         "migrate",
         "rehearse",
         *words,
-        f"--seconds={seconds}",
+        f"--duration={seconds}s",
         "--json",
         "--url",
         url,

@@ -300,7 +300,7 @@ def test_dynamic_security_clients_keep_their_passwords_and_get_no_permissions(tm
     with plan.broker() as broker:
         with pytest.raises(Refused):
             Client(old.ports[0], user="operator", password=PASSWORD).connect()
-        plan.command(broker, "permissions", "set", "operator", "--read", "amq.topic")
+        plan.command(broker, "permissions", "create", "operator", "--read", "amq.topic")
         assert admits(old.ports[0], "operator")
 
 

@@ -85,7 +85,7 @@ def test_a_bridge_s_backlog_arrives(tmp_path: Path, new: NewBroker, client_id: s
             assert "apply the plan" in import_file(new, file, *words, status=2)["problems"][0]
         plan = Plan(folders["edge"] / "mosquitto.conf", tmp_path / "plan")
         for each in json.loads((plan.out / "definitions.json").read_text())["parameters"]:
-            new.run("bridges", "set", each["name"], json.dumps(each["value"]))
+            new.run("bridges", "create", each["name"], json.dumps(each["value"]))
         if client_id:
             assert "--bridge uplink=" in import_file(new, file, *words, status=2)["problems"][0]
             words.append("--bridge=uplink=my.cloud")

@@ -70,10 +70,10 @@ def test_a_queue_moves_and_goes_back(isthmus, new, scheme, listener):
 
 def test_only_administrators_move(new, monkeypatch):
     monkeypatch.setenv("ISTHMUS_NEW_PASSWORD", "a long password")
-    new.run("users", "add", "planner", "--tags", "policymaker")
-    new.run("permissions", "set", "planner", "--configure", ".*", "--write", ".*", "--read", ".*")
+    new.run("users", "create", "planner", "--tags", "policymaker")
+    new.run("permissions", "create", "planner", "--configure", ".*", "--write", ".*", "--read", ".*")
     monkeypatch.setenv("ISTHMUS_USER", "planner")
     monkeypatch.setenv("ISTHMUS_PASSWORD", "a long password")
     assert "administrator" in new.migrate("move", "q", "--from", "amqp://127.0.0.1:1", status=1)
     bridge = {"migration": "q", "src-queue": "q", "dest-queue": "r"}
-    assert "only administrators" in new.run("bridges", "set", "b", json.dumps(bridge), status=1)
+    assert "only administrators" in new.run("bridges", "create", "b", json.dumps(bridge), status=1)

@@ -57,7 +57,7 @@ def test_a_moved_message_is_not_forwarded_again(isthmus: Broker, new: NewBroker)
     for channel, queue in ((there, "composite"), (here, "composite"), (here, "copies")):
         channel.queue_declare(queue, durable=True)
     policy = "forward-to=" + json.dumps([{"queue": "copies"}])
-    new.run("policies", "set", "copy", "^composite$", policy, "--apply-to", "queues")
+    new.run("policies", "create", "copy", "^composite$", policy, "--apply-to", "queues")
     for channel in (there, here):
         channel.basic_publish("", "composite", b"order", pika.BasicProperties(delivery_mode=2))
     source = f"tcp://guest@127.0.0.1:{isthmus.ports['any']}"
@@ -76,7 +76,7 @@ def test_wrong_ends_are_refused(new: NewBroker) -> None:
     options = [f"--option=aws-{key}" for key in keys]
     itself = f"http://127.0.0.1:{new.ports['aws']}/000000000000"
     assert "Isthmus itself" in new.migrate("move", "q", "--from", itself, *options, status=1)
-    new.run("vhosts", "add", "staging")
+    new.run("vhosts", "create", "staging")
     staging = f"amqp://guest@127.0.0.1:{new.ports['amqp']}/staging"
     assert "--vhost 'staging'" in new.migrate("move", "q", "--from", staging, status=1)
 

@@ -176,8 +176,8 @@ def test_apply_can_be_repeated_and_keeps_the_operators_login(own_isthmus, tmp_pa
     password = tmp_path / "password"
     password.touch(0o600)
     password.write_text("new-secret")
-    run("users", "add", "app", "--tags", "management", "--new-password-file", password)
-    run("permissions", "set", "app", "--read", "^a$")
+    run("users", "create", "app", "--tags", "management", "--new-password-file", password)
+    run("permissions", "create", "app", "--read", "^a$")
     before = run("definitions", "export")
     text = run("migrate", "apply", tmp_path, status=2)
     assert "Created nothing." in text
@@ -189,7 +189,7 @@ def test_apply_can_be_repeated_and_keeps_the_operators_login(own_isthmus, tmp_pa
     assert apply("--overwrite")["paused"] == []
     run("queues", "--user", "app", ISTHMUS_PASSWORD="old-secret")
     assert json.loads(run("bridges", "--json"))[0]["state"] != "paused"
-    run("queues", "declare", "still-allowed")
+    run("queues", "create", "still-allowed")
 
 
 def test_apply_reports_refusals_and_goes_on(own_isthmus, source):

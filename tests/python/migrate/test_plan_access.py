@@ -57,7 +57,7 @@ def test_a_broken_link_is_not_skipped(tmp_path, files, link):
 def test_apply_reports_the_access_that_the_broker_keeps(tmp_path, own_isthmus):
     conf = "default_user = app\ndefault_pass = secret\nloopback_users.app = true"
     plan(tmp_path, {"rabbitmq.conf": conf}, status=0)
-    manage(own_isthmus, "users", "add", "app", "--no-password", "--tags", "administrator")
+    manage(own_isthmus, "users", "create", "app", "--no-password", "--tags", "administrator")
     output = manage(own_isthmus, "migrate", "apply", tmp_path / "out", status=2)
     assert "users name 'app': it differs" in output
     assert "keeps its user guest" in output

@@ -118,7 +118,7 @@ def test_a_drained_bridge_reports_scheduled_messages(new: Member) -> None:
     client.connection.send("/queue/later", "x", AMQ_SCHEDULED_DELAY=3_600_000, receipt="r")
     client.confirm()
     client.close()
-    cli.run("bridges", "set", "onward", json.dumps({"src-queue": "later", "dest-queue": "next"}))
+    cli.run("bridges", "create", "onward", json.dumps({"src-queue": "later", "dest-queue": "next"}))
     cli.run("bridges", "drain", "onward")
     until(lambda: new.api("GET", "bridges")[0]["state"] == "drained")
     assert "scheduled messages may still arrive" in cli.run("bridges")

@@ -91,9 +91,9 @@ def set_topics(broker: Broker, pattern: str) -> None:
 
 
 def create_template(broker: Broker) -> None:
-    cli(broker, "users", "add", "devices", "--no-password")
+    cli(broker, "users", "create", "devices", "--no-password")
     set_topics(broker, OWN_TOPICS)
-    cli(broker, "permissions", "set", "devices", "--write", "amq.topic", "--read", "amq.topic")
+    cli(broker, "permissions", "create", "devices", "--write", "amq.topic", "--read", "amq.topic")
 
 
 @pytest.fixture(scope="module")
@@ -141,7 +141,7 @@ def test_only_a_tagged_user_replaces_the_template(broker: Broker, pki: Pki) -> N
         broker.ports["mqtt"], 5, "backend", user="backend", password="secret", lasts_s=600
     ).disconnect()
     assert pki.user(broker, "backend", client_id="backend") == "devices/backend"
-    cli(broker, "users", "set-tags", "backend", "certificate:devices")
+    cli(broker, "users", "update", "backend", "--tags", "certificate:devices")
     assert pki.user(broker, "backend", client_id="backend") == "backend"
 
 
@@ -264,7 +264,7 @@ def test_a_blocked_device_is_disconnected(broker: Broker, pki: Pki, blocked: str
         assert kept.ping()
     assert pki.user(broker, "lost") == BAD_LOGIN
     assert pki.user(broker, "lost", user="guest", password="guest") == BAD_LOGIN
-    assert cli(broker, "devices", "blocked").split() == [blocked]
+    assert cli(broker, "devices", "list").split() == [blocked]
     exported = api(broker, "GET", "definitions")[1]["global_parameters"]
     assert {"name": f"blocked-device:{blocked}", "value": True} in exported
     cli(broker, "devices", "unblock", blocked)
@@ -360,7 +360,7 @@ def test_templates_and_blocks_during_an_upgrade(tmp_path: Path, pki: Pki) -> Non
             cluster.transfer(leader.number)
             code, printed = run("devices", "block", "lost", "--url", new.url)
             assert (code, reason in printed) == (1, True), printed
-        assert cli(new, "devices", "blocked") == ""
+        assert cli(new, "devices", "list") == ""
         with pki.connect(new, "guest") as device, pki.connect(old, "guest") as refused:
             assert device.subscribe("devices/guest/#") == 1
             assert device.subscribe("#") == NOT_AUTHORIZED

@@ -79,7 +79,7 @@ class IsthmusWithAcl(Broker):
         users = [binary(), "users", "--url", f"http://127.0.0.1:{self.ports['http']}"]
         for words in (
             ["import", password_file(self.data_dir.parent)],
-            ["add", "nobody", "--no-password"],
+            ["create", "nobody", "--no-password"],
         ):
             subprocess.run([*users, *words, "--full-access", "/"], check=True)
         for user, level in READABLE.items():

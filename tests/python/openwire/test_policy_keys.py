@@ -77,7 +77,7 @@ def test_publishers_of_every_protocol_are_forwarded(broker: Broker) -> None:
 
 def test_the_route_and_the_cli_know_forwarding(broker: Broker) -> None:
     targets = [{"queue": "eu", "selector": "region = 'eu'"}]
-    words = ["policies", "set", "r", "^routed$", f"forward-to={json.dumps(targets)}"]
+    words = ["policies", "create", "r", "^routed$", f"forward-to={json.dumps(targets)}"]
     url = f"http://127.0.0.1:{broker.ports['http']}"
     subprocess.run([binary(), *words, "forward-mode=divert", "--url", url], check=True)
     api(broker, "PUT", "queues/%2F/routed", {"durable": True})

@@ -199,9 +199,9 @@ def test_operators_list_and_remove_jobs(broker: Broker) -> None:
     for path, status in ((f"{JOBS}?queue=reports", 400), (f"{JOBS}/ID:none", 404)):
         with pytest.raises(urllib.error.HTTPError, match=str(status)):
             api(broker, "DELETE", path)
-    assert "removed: 1200" in cli("remove-all", "--destination", "topic://many")
+    assert "removed: 1200" in cli("purge", "--destination", "topic://many")
     assert "queue://reports" in cli()
-    cli("remove", job["id"])
+    cli("delete", job["id"])
     assert jobs(broker) == []
     eventually(lambda: job["id"] in broker.log())
 

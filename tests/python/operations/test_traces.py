@@ -169,7 +169,7 @@ def follow(broker, *options, port=None):
     """`isthmus trace`, which begins within a moment."""
     url = f"http://127.0.0.1:{port or broker.ports['http']}"
     environment = os.environ | {"ISTHMUS_URL": url}
-    return subprocess.Popen([binary(), "trace", "--seconds", "60", *options], env=environment,
+    return subprocess.Popen([binary(), "trace", "--duration", "60s", *options], env=environment,
                             stdout=subprocess.PIPE, text=True)
 
 

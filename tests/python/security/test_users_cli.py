@@ -36,25 +36,25 @@ def on_terminal(broker, answer, *words):
         os.close(terminal)
 
 
-@pytest.mark.parametrize("how", ["set-password", "add", "api"])
+@pytest.mark.parametrize("how", ["update --new-password", "create", "api"])
 def test_a_new_password_keeps_the_rest(isthmus, name, how):
     kept = {"tags": ["monitoring", "team"], "loopback_only": True, "limits": {"max-connections": 3}}
     api(isthmus, "PUT", f"users/{name}", {"password": "old"} | kept)
     if how == "api":
         api(isthmus, "PUT", f"users/{name}", {"password": "next"})
     else:
-        assert users(isthmus, how, name).returncode == 0
+        assert users(isthmus, *how.split(), name).returncode == 0
     assert kept.items() <= api(isthmus, "GET", f"users/{name}")[1].items()
     assert [
         ask(isthmus, "GET", "whoami", user=f"{name}:{each}").status for each in ("next", "old")
     ] == [200, 401]
 
 
-def test_set_password_needs_a_user_and_a_password(isthmus, name):
-    assert "there is no user" in users(isthmus, "set-password", name).stderr
-    assert users(isthmus, "add", name).stdout == f"user {name} added\n"
-    assert "is empty" in users(isthmus, "set-password", name, password="").stderr
-    assert users(isthmus, "set-tags", name, "management, team").returncode == 0
+def test_a_new_password_needs_a_user_and_a_password(isthmus, name):
+    assert "there is no user" in users(isthmus, "update", name, "--new-password").stderr
+    assert users(isthmus, "create", name).stdout == f"user {name} added\n"
+    assert "is empty" in users(isthmus, "update", name, "--new-password", password="").stderr
+    assert users(isthmus, "update", name, "--tags", "management, team").returncode == 0
     assert ask(isthmus, "GET", "whoami", user=f"{name}:next").json["tags"] == ["management", "team"]
 
 
@@ -63,14 +63,14 @@ def test_a_terminal_asks_before_the_last_administrator_is_removed(own_isthmus):
     api(broker, "PUT", "users/no-login", {"password_hash": "", "tags": "administrator"})
     for words in (
         "delete guest",
-        "set-tags guest monitoring",
-        "add guest --tags=",
-        "add guest --certificate",
+        "update guest --tags monitoring",
+        "create guest --tags=",
+        "create guest --certificate",
     ):
         result = on_terminal(broker, b"\n", *words.split())
         assert (result.returncode, WARNING in result.stderr) == (1, True), words
-    users(broker, "add", "second", "--tags=administrator")
-    assert on_terminal(broker, b"n\n", "add", "guest", "second", "--tags=").returncode == 1
+    users(broker, "create", "second", "--tags=administrator")
+    assert on_terminal(broker, b"n\n", "create", "guest", "second", "--tags=").returncode == 1
     result = on_terminal(broker, b"", "delete", "second")
     assert (result.returncode, result.stderr) == (0, "")
     assert on_terminal(broker, b"y\n", "delete", "guest").returncode == 0
@@ -88,7 +88,7 @@ def test_unknown_tags_get_a_warning(isthmus, name):
         == ""
     )
     for words in (
-        ["set-tags", name],
+        ["update", name, "--tags"],
         ["create", name, "--tags"],
         ["update", name, "--new-password", "--tags"],
     ):

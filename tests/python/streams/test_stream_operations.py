@@ -117,7 +117,7 @@ def test_the_command_line(stream_peer):
         [line] = [line.split() for line in text.splitlines() if name in line.split()]
         return line
 
-    streams("create", "cli-events", "--max-age", "7d", "--max-size", "1GiB")
+    streams("create", "cli-events", "--retention", "7d", "--max-size", "1GiB")
     publish(stream_peer, "cli-events", numbers(5))
     assert " ".join(row(streams(), "cli-events")[5:8]) == "7d, 1.0 GiB"
     assert row(isthmus(stream_peer, "queues"), "cli-events")[2] == "stream"
@@ -147,13 +147,13 @@ def test_the_command_line(stream_peer):
     streams("create", "cli-super", "--binding-keys", "eu,us")
     assert row(streams("list", "--super"), "cli-super")[2] == "cli-super-eu,cli-super-us"
     policy = ["cli-policy", "^cli-super", "max-age=1h", "--apply-to", "streams"]
-    isthmus(stream_peer, "policies", "set", *policy)
+    isthmus(stream_peer, "policies", "create", *policy)
     assert row(streams(), "cli-super-eu")[5] == "1h"
     preview = get(stream_peer, "policies/%2F/matches?pattern=cli-super&apply-to=streams")
     assert preview["queues"]["matching"] == 2
     streams("delete", "cli-super", "--super")
     assert "cli-" not in streams("list")
 
-    isthmus(stream_peer, "queues", "declare", "cli.fifo")
+    isthmus(stream_peer, "queues", "create", "cli.fifo")
     streams("delete", "cli.fifo", code=1)
     assert row(isthmus(stream_peer, "queues"), "cli.fifo")[2] == "fifo"

@@ -33,7 +33,6 @@ enum PermissionsCommand {
     },
     /// Create or replace a user's permissions in a virtual host, as MQTT topic filters or as regular expressions
     /// for queue and exchange names. Omitted permissions are denied
-    #[command(alias = "set")]
     Create {
         /// The user
         user: String,
@@ -66,7 +65,6 @@ enum PermissionsCommand {
         filters: Filters,
     },
     /// Revoke all of a user's permissions in a virtual host
-    #[command(alias = "clear")]
     Delete {
         /// The user
         user: String,

@@ -42,7 +42,6 @@ enum BridgesCommand {
     /// Show a bridge's status and statistics
     Show(Named),
     /// Create or replace a bridge. It runs with your permissions
-    #[command(alias = "set")]
     Create(Definition),
     /// Replace the definition of an existing bridge
     Update(Definition),

@@ -104,7 +104,6 @@ enum DataStreamsCommand {
         shards: u32,
     },
     /// Publish a record
-    #[command(alias = "put")]
     Publish {
         /// The data stream name
         name: String,
@@ -115,7 +114,6 @@ enum DataStreamsCommand {
         partition_key: String,
     },
     /// Deregister an enhanced fan-out consumer
-    #[command(alias = "deregister")]
     DeleteConsumer {
         /// The data stream name
         name: String,

@@ -73,18 +73,6 @@ pub enum StreamsCommand {
         #[arg(long, value_name = "KEY")]
         untag: Vec<String>,
     },
-    /// Set and remove tags
-    #[command(hide = true)]
-    Tag {
-        /// The delivery stream name
-        name: String,
-        /// The tags to set
-        #[arg(value_name = "KEY=VALUE", required_unless_present = "remove")]
-        tags: Vec<String>,
-        /// Remove a tag; can be repeated
-        #[arg(long, value_name = "KEY")]
-        remove: Vec<String>,
-    },
     /// Delete a delivery stream; its undelivered direct puts and its error queue are lost
     Delete {
         /// The delivery stream name
@@ -133,7 +121,6 @@ pub enum StreamsCommand {
         confirm: Confirm,
     },
     /// Publish a test record
-    #[command(alias = "put")]
     Publish {
         /// The delivery stream name
         name: String,
@@ -152,7 +139,6 @@ pub enum SchemasCommand {
         name: String,
     },
     /// Create or replace a table schema
-    #[command(alias = "set")]
     Create(Schema),
     /// Replace an existing table schema
     Update(Schema),
@@ -196,13 +182,6 @@ pub(super) fn streams(
             if !tags.is_empty() {
                 broker.put(&path(name, "/tags"), &TagDeliveryStream { tags })?;
             }
-            format!("delivery stream {name} updated")
-        }
-        StreamsCommand::Tag { name, tags, remove } => {
-            broker.put(
-                &path(name, "/tags"),
-                &TagDeliveryStream { tags: tag_changes(tags, remove)? },
-            )?;
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Delete { name, confirm } => {

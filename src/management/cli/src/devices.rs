@@ -28,7 +28,6 @@ pub struct DevicesArgs {
 #[derive(Debug, Subcommand)]
 enum DevicesCommand {
     /// List the blocks; this is the default
-    #[command(alias = "blocked")]
     List,
     /// Close the matching connections and deny further logins
     Block {

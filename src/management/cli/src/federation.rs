@@ -51,7 +51,6 @@ enum FederationCommand {
         name: String,
     },
     /// Create or replace an upstream. Its links run with your permissions
-    #[command(alias = "set")]
     Create(Definition),
     /// Replace the definition of an existing upstream
     Update(Definition),

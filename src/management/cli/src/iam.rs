@@ -32,25 +32,6 @@ enum IamCommand {
         #[command(subcommand)]
         command: Option<RolesCommand>,
     },
-    // The spellings of earlier releases.
-    #[command(hide = true)]
-    PutUserPolicy(Document<User>),
-    #[command(hide = true)]
-    DeleteUserPolicy(Policy<User>),
-    #[command(hide = true)]
-    ClearUser(User),
-    #[command(hide = true)]
-    SetUserTags(AllTags<User>),
-    #[command(hide = true)]
-    PutRole(NewRole),
-    #[command(hide = true)]
-    DeleteRole(Role),
-    #[command(hide = true)]
-    PutRolePolicy(Document<Role>),
-    #[command(hide = true)]
-    DeleteRolePolicy(Policy<Role>),
-    #[command(hide = true)]
-    SetRoleTags(AllTags<Role>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -156,15 +137,6 @@ struct Document<O: Owner> {
 }
 
 #[derive(Debug, Args)]
-struct AllTags<O: Owner> {
-    #[command(flatten)]
-    owner: O,
-    /// The new tags; none removes all
-    #[arg(value_name = "NAME=VALUE", value_parser = tag)]
-    pairs: Vec<(String, String)>,
-}
-
-#[derive(Debug, Args)]
 struct TagChanges {
     /// Set a tag, which conditions see as aws:PrincipalTag/KEY; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
@@ -221,20 +193,6 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
         }
         IamCommand::Roles { command } => {
             roles(broker, command.as_ref().unwrap_or(&RolesCommand::List { vhost: None }))
-        }
-        IamCommand::PutUserPolicy(document) => put_policy(broker, document),
-        IamCommand::PutRolePolicy(document) => put_policy(broker, document),
-        IamCommand::DeleteUserPolicy(policy) => delete_policy(broker, policy),
-        IamCommand::DeleteRolePolicy(policy) => delete_policy(broker, policy),
-        IamCommand::ClearUser(user) => unrestrict(broker, user),
-        IamCommand::PutRole(role) => create_role(broker, role),
-        IamCommand::DeleteRole(role) => delete_role(broker, role),
-        IamCommand::SetUserTags(AllTags { owner, pairs }) => {
-            update_user(broker, owner, |user| user.tags = pairs.iter().cloned().collect())
-        }
-        IamCommand::SetRoleTags(AllTags { owner, pairs }) => {
-            update_role(broker, owner, |role| role.tags = pairs.iter().cloned().collect())
-                .map(|()| say("tags set"))
         }
     }
 }

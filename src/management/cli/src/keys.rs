@@ -31,7 +31,6 @@ enum AccessKeysCommand {
         id: String,
     },
     /// Create an access key and print its ID and secret. The secret is shown only once
-    #[command(alias = "add")]
     Create {
         /// The key's owner; defaults to the current user, or to guest without a login
         #[arg(value_name = "NAME")]
@@ -54,7 +53,6 @@ enum AccessKeysCommand {
         id: String,
     },
     /// Delete an access key permanently
-    #[command(alias = "revoke")]
     Delete {
         /// The access key ID
         id: String,

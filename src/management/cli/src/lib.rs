@@ -129,10 +129,8 @@ pub enum ManageCommand {
     /// Manage and browse streams and their stored offsets
     Streams(streams::StreamsArgs),
     /// Manage Kinesis data streams and their shards
-    #[command(alias = "kinesis")]
     DataStreams(data_streams::DataStreamsArgs),
     /// Manage Firehose delivery streams and their error queues
-    #[command(alias = "firehose")]
     DeliveryStreams(delivery_streams::FirehoseArgs<delivery_streams::StreamsCommand>),
     /// Manage the table schemas of Firehose's Parquet files
     TableSchemas(delivery_streams::FirehoseArgs<delivery_streams::SchemasCommand>),
@@ -183,7 +181,6 @@ pub enum ManageCommand {
     /// Manage policies
     Policies(policies::PoliciesArgs),
     /// Manage bridges to other brokers and AWS
-    #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
     /// Manage federation upstreams and links
     Federation(federation::FederationArgs),
@@ -208,7 +205,6 @@ pub enum ManageCommand {
     /// Resume the bridges, queries and outgoing deliveries that a restore has paused
     ResumeOutgoing(Target),
     /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
-    #[command(alias = "behaviors")]
     Behaviours(behaviours::BehavioursArgs),
     /// Compare the nodes' clocks and log time, or correct log time
     Clock(clock::ClockArgs),

@@ -22,7 +22,6 @@ enum LimitsCommand {
     /// List the limits of all virtual hosts and users; this is the default
     List,
     /// Set or replace a limit
-    #[command(alias = "set")]
     Create {
         #[command(flatten)]
         limit: Limit,

@@ -68,7 +68,6 @@ pub enum PushCommand {
     /// Show a platform application
     Show(Application),
     /// Create a platform application, or set its attributes
-    #[command(alias = "declare")]
     Create(Settings),
     /// Update a platform application's credentials and attributes
     Update(Settings),
@@ -82,7 +81,6 @@ pub enum PushCommand {
     /// List the endpoints of an application
     Endpoints(Application),
     /// Register a device token, and print the ARN of its endpoint
-    #[command(alias = "add-endpoint")]
     CreateEndpoint {
         #[command(flatten)]
         of: Application,
@@ -92,7 +90,6 @@ pub enum PushCommand {
         with: Attributes,
     },
     /// Set attributes of an endpoint, such as Enabled=true
-    #[command(alias = "change-endpoint")]
     UpdateEndpoint {
         #[command(flatten)]
         of: Application,
@@ -115,7 +112,6 @@ pub enum SmsCommand {
     /// Show the SMS attributes, rate limit and backlog; this is the default
     Show,
     /// Set SMS attributes, such as DefaultSenderID; an empty value removes one
-    #[command(alias = "set")]
     Update(Attributes),
     /// List the phone numbers that have opted out
     OptOuts,

@@ -30,7 +30,6 @@ enum ConnectionsCommand {
     /// List recently rejected clients, with the cause
     Refused,
     /// Close a connection
-    #[command(alias = "delete")]
     Close {
         /// The connection name, as shown in the list
         name: String,

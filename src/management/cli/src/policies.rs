@@ -59,7 +59,6 @@ enum PoliciesCommand {
         name: String,
     },
     /// Create or replace a policy
-    #[command(alias = "set")]
     Create {
         /// The policy name
         name: String,

@@ -62,7 +62,6 @@ enum QueuesCommand {
         name: String,
     },
     /// Create a queue; a name that ends in .fifo gives a FIFO queue
-    #[command(alias = "declare")]
     Create {
         /// The queue name
         name: String,
@@ -79,21 +78,18 @@ enum QueuesCommand {
         settings: Settings,
     },
     /// Update the SQS settings and the tags of a queue
-    #[command(alias = "edit")]
     Update {
         /// The queue name
         name: String,
         #[command(flatten)]
         settings: Settings,
         /// Remove a tag
-        #[arg(long, alias = "remove-tag", value_name = "KEY")]
+        #[arg(long, value_name = "KEY")]
         untag: Vec<String>,
     },
     /// Publish a message as SQS clients do
-    #[command(alias = "send")]
     Publish(SendArgs),
     /// Receive messages as SQS clients do; they return unless they are deleted in time
-    #[command(alias = "poll")]
     Receive(ReceiveArgs),
     /// Delete a message that was received
     DeleteMessage(DeleteMessageArgs),

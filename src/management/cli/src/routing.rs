@@ -29,7 +29,6 @@ enum ExchangesCommand {
         name: String,
     },
     /// Create a durable exchange
-    #[command(alias = "declare")]
     Create {
         /// The name
         name: String,
@@ -72,7 +71,6 @@ enum BindingsCommand {
     /// List bindings; this is the default
     List,
     /// Bind a queue, or another exchange, to an exchange
-    #[command(alias = "add", alias = "declare")]
     Create(BindingArgs),
     /// Delete a binding; its routing key and arguments must match
     Delete(BindingArgs),

@@ -31,7 +31,6 @@ enum ScheduledCommand {
     /// List scheduled messages; this is the default
     List,
     /// Delete a scheduled message, with all its repeats
-    #[command(alias = "remove")]
     Delete {
         /// The job ID, as shown in the list
         id: String,
@@ -39,7 +38,6 @@ enum ScheduledCommand {
         confirm: Confirm,
     },
     /// Delete all scheduled messages of the virtual host, or of --destination
-    #[command(alias = "remove-all")]
     Purge(Confirm),
 }
 

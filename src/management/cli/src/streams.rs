@@ -52,7 +52,6 @@ enum StreamsCommand {
         name: String,
     },
     /// Create a stream, or a super stream with --partitions or --binding-keys
-    #[command(alias = "declare")]
     Create(CreateArgs),
     /// Update a stream's retention, through a policy for this stream alone
     Update(retention::UpdateArgs),
@@ -105,7 +104,6 @@ enum StreamsCommand {
         name: String,
     },
     /// Delete the highest publishing ID of a publisher, so that it can start again at 0
-    #[command(alias = "forget-publisher")]
     DeletePublisher {
         /// The stream name
         name: String,
@@ -119,7 +117,7 @@ struct CreateArgs {
     /// The stream name
     name: String,
     /// How long messages are kept, e.g. 7d
-    #[arg(long = "retention", alias = "max-age", value_name = "DURATION", value_parser = age)]
+    #[arg(long = "retention", value_name = "DURATION", value_parser = age)]
     max_age: Option<String>,
     /// How much is kept, e.g. 10GiB; in a super stream, of each partition
     #[arg(long, value_name = "SIZE", value_parser = size_limit)]

@@ -23,7 +23,6 @@ enum Command {
     /// List topic permissions; this is the default
     List,
     /// Create or replace a user's permission for an exchange; omitted access is denied
-    #[command(alias = "set")]
     Create {
         #[command(flatten)]
         subject: Subject,

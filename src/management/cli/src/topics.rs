@@ -127,7 +127,6 @@ enum TopicsCommand {
     Show(Topic),
     /// Create a topic, or set its attributes and tags. A name that ends with .fifo creates a FIFO
     /// topic
-    #[command(alias = "declare")]
     Create(Settings),
     /// Update a topic's attributes and tags
     Update(Settings),
@@ -146,7 +145,6 @@ enum TopicsCommand {
         topic: Option<String>,
     },
     /// Subscribe an endpoint, and print the ID of the subscription
-    #[command(alias = "create-subscription")]
     Subscribe {
         #[command(flatten)]
         of: Topic,
@@ -159,7 +157,6 @@ enum TopicsCommand {
         with: Attributes,
     },
     /// Set attributes of a subscription; an empty value removes one
-    #[command(alias = "change")]
     UpdateSubscription {
         #[command(flatten)]
         of: Topic,
@@ -169,7 +166,6 @@ enum TopicsCommand {
         with: Attributes,
     },
     /// Delete a subscription
-    #[command(alias = "delete-subscription")]
     Unsubscribe {
         #[command(flatten)]
         of: Topic,

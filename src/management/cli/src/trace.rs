@@ -47,7 +47,7 @@ pub struct TraceArgs {
     #[arg(long)]
     payload: bool,
     /// Stop after this time, at most 1h; by default, run until interrupted
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = seconds_in::<u32>(1..=3600))]
+    #[arg(long = "duration", value_name = "DURATION", value_parser = seconds_in::<u32>(1..=3600))]
     seconds: Option<u32>,
     /// Stop after this many events
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]

@@ -56,7 +56,6 @@ enum UsersCommand {
     },
     /// Create users, or update existing ones. The password is read from ISTHMUS_NEW_PASSWORD or
     /// --new-password-file, prompted for, or generated
-    #[command(alias = "add")]
     Create(CreateArgs),
     /// Update a user's password or tags, and keep the rest
     Update {
@@ -74,26 +73,6 @@ enum UsersCommand {
         /// Replace the tags, such as administrator or monitoring, separated by commas; "" for none
         #[arg(long, value_name = "TAGS")]
         tags: Option<String>,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-    /// Change a user's password and keep its tags. The password is read from ISTHMUS_NEW_PASSWORD or
-    /// --new-password-file, or prompted for
-    #[command(hide = true)]
-    SetPassword {
-        /// The user name
-        name: String,
-        /// A file containing the password; must not be world-readable
-        #[arg(long, value_name = "FILE")]
-        new_password_file: Option<PathBuf>,
-    },
-    /// Replace a user's tags and keep its password
-    #[command(hide = true)]
-    SetTags {
-        /// The user name
-        name: String,
-        /// Tags like administrator or monitoring, separated by commas; "" for none
-        tags: String,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -190,14 +169,6 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
                 (false, None) => return Err(ManageError::NoChange("users")),
             }
             say(&format!("user {name} updated"));
-        }
-        Some(UsersCommand::SetPassword { name, new_password_file }) => {
-            set_password(broker, name, new_password_file.as_ref(), None)?;
-            say(&format!("password of {name} changed"));
-        }
-        Some(UsersCommand::SetTags { name, tags, confirmation }) => {
-            set_tags(broker, name, new_tags(broker, name, tags, confirmation)?)?;
-            say(&format!("tags of {name} set"));
         }
         Some(UsersCommand::Import(args)) => import(broker, args)?,
         Some(UsersCommand::Delete { name, confirmation }) => {

@@ -46,7 +46,6 @@ enum VhostsCommand {
         name: String,
     },
     /// Create a virtual host, or change its properties; its creator gets full permissions
-    #[command(alias = "add", alias = "declare")]
     Create(Properties),
     /// Update the properties of a virtual host
     Update(Properties),
@@ -73,9 +72,6 @@ enum VhostsCommand {
 pub struct ClusterNameArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The new name
-    #[arg(hide = true)]
-    name: Option<String>,
     #[command(subcommand)]
     command: Option<ClusterNameCommand>,
 }
@@ -83,7 +79,6 @@ pub struct ClusterNameArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterNameCommand {
     /// Show the cluster name; this is the default
-    // Otherwise `list` would rename the cluster.
     #[command(alias = "list")]
     Show,
     /// Rename the cluster
@@ -145,14 +140,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
 }
 
 pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
-    let name = match (&args.name, &args.command) {
-        (Some(name), None) | (None, Some(ClusterNameCommand::Update { name })) => Some(name),
-        (None, _) => None,
-        (Some(_), Some(_)) => {
-            return Err(ManageError::Usage("use `isthmus cluster-name update NAME`".to_owned()));
-        }
-    };
-    if let Some(name) = name {
+    if let Some(ClusterNameCommand::Update { name }) = &args.command {
         broker.put("/api/cluster-name", &SetClusterName { name: name.as_str().into() })?;
     }
     let cluster = broker.get::<ClusterName>("/api/cluster-name")?;

@@ -62,7 +62,7 @@ pub(crate) struct AuthorityArgs {
     #[arg(long, value_name = "NAME", default_value = "Isthmus clients")]
     name: String,
     /// Validity period
-    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "3650d", value_parser = days_in(1..=36500))]
+    #[arg(long = "validity", value_name = "DURATION", default_value = "3650d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct ClientArgs {
     #[command(flatten)]
     directory: Directory,
     /// Validity period of the certificates
-    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
+    #[arg(long = "validity", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct RenewArgs {
     #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = days_in(0..=36500))]
     within: i64,
     /// Validity period of the new certificates
-    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
+    #[arg(long = "validity", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct RevokeArgs {
     #[command(flatten)]
     directory: Directory,
     /// Time until the revocation list must be signed again
-    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "365d", value_parser = days_in(1..=36500))]
+    #[arg(long = "validity", value_name = "DURATION", default_value = "365d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 

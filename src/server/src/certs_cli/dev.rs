@@ -17,7 +17,7 @@ const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
     /// The directory for the files
-    #[arg(long, alias = "dir", value_name = "DIR", default_value = "certs")]
+    #[arg(long, value_name = "DIR", default_value = "certs")]
     out: PathBuf,
     /// An additional host name or IP address of the server, besides localhost
     #[arg(long, value_name = "NAME")]

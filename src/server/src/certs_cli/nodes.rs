@@ -26,7 +26,7 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     directory: Directory,
     /// Validity period of the certificates
-    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
+    #[arg(long = "validity", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
     /// Replace existing certificates, to renew them
     #[arg(long)]

@@ -38,13 +38,16 @@ fn command_line_is_consistent() {
 }
 
 #[test]
-fn synonyms_of_the_standard_verbs_are_hidden() {
+fn standard_verbs_have_no_synonyms() {
     let synonyms =
         ["add", "change", "clear", "declare", "describe", "edit", "put", "remove", "send", "set"];
     walk(|path, command| {
         // A node leaves its cluster, but is not deleted.
         assert!(!synonyms.contains(&verb(command)) || path == "cluster remove", "{path}");
-        assert_eq!(command.get_visible_aliases().count(), 0, "{path}");
+        assert!(command.get_all_aliases().count() == 0 || path == "cluster-name show", "{path}");
+        for arg in command.get_arguments() {
+            assert!(arg.get_aliases().is_none_or(|hidden| hidden.is_empty()), "{path} {arg}");
+        }
     });
 }
 

@@ -117,7 +117,7 @@ def test_the_command_line_manages_a_data_stream(operator, kinesis, name, tmp_pat
     run("update", "--no-policy")
     assert operator.get(f"data-streams/%2F/{name}")["policy"] is None
 
-    shard = json.loads(run("put", "grüße", "-k", "a", "--json"))["shard"]
+    shard = json.loads(run("publish", "grüße", "-k", "a", "--json"))["shard"]
     start = kinesis.get_shard_iterator(StreamName=name, ShardId=shard, ShardIteratorType="TRIM_HORIZON")
     records = kinesis.get_records(ShardIterator=start["ShardIterator"])["Records"]
     assert [one["Data"].decode() for one in records] == ["grüße"]
@@ -167,7 +167,7 @@ def test_hot_keys_and_lag_of_kinesis_clients(operator, kinesis, name):
     for method, part, body in [("POST", "/split", {"shard": 0}), ("PUT", "/settings", {"retention_hours": 48}),
                                ("POST", "/records", {"partition_key": "k", "data": ""}), ("DELETE", "", None)]:
         operator.api(method, path + part, body, user=stranger, status=403)
-    operator.cli("data-streams", "deregister", name, "app")
+    operator.cli("data-streams", "delete-consumer", name, "app")
     assert kinesis.list_stream_consumers(StreamARN=arn)["Consumers"] == []
 
 
@@ -189,7 +189,7 @@ def test_the_command_line_manages_a_delivery_stream(operator, bucket, name, tmp_
     other = saved(tmp_path / "other.json", request | {"DeliveryStreamName": "other"})
     assert "use the same name" in run("create", other, code=1)
     run("create", saved(tmp_path / "create.json", request, "utf-8-sig"))
-    run("put", "hello")
+    run("publish", "hello")
     eventually(lambda: (operator.get(path)["state"], operator.get(path)["lag"]) == ("buffering", 1), PATIENCE_S)
     assert f"s3://{bucket.name}/" in operator.cli("delivery-streams")
     eventually(lambda: operator.edges(f"delivery_stream:{name}") == {
@@ -210,7 +210,7 @@ def test_the_command_line_manages_a_delivery_stream(operator, bucket, name, tmp_
     sample = f'isthmus_delivery_stream_delivered_records_total{{vhost="/",delivery_stream="{name}"}} 1'
     eventually(lambda: sample in operator.metrics("firehose_metrics"), PATIENCE_S)
     assert "last delivery" in run("show") and operator.findings("delivery_stream", name) == {}
-    run("tag", "team=shop")
+    run("update", "--tag", "team=shop")
     described = json.loads(run("show", "--configuration"))
     assert (described["VersionId"], described["Tags"]) == ("2", [{"Key": "team", "Value": "shop"}])
     run("delete")
@@ -252,8 +252,8 @@ def test_table_schemas_are_read_as_powershell_saves_them(operator, name, tmp_pat
     table, path = f"{name}.Orders", f"table-schemas/%2F/{name}.Orders"
     output = {"Table": {"Name": "orders", "StorageDescriptor": {"Columns": COLUMNS}}}
     file = saved(tmp_path / "table.json", output, "utf-16")
-    assert "DATABASE.TABLE" in operator.cli("table-schemas", "set", name, file, code=1)
-    operator.cli("table-schemas", "set", table, file)
+    assert "DATABASE.TABLE" in operator.cli("table-schemas", "create", name, file, code=1)
+    operator.cli("table-schemas", "create", table, file)
     assert operator.get(path)["columns"] == COLUMNS
     assert f"{name}.orders" in operator.cli("table-schemas")
     operator.api("PUT", path, [{"Name": "id", "Type": "nonsense"}], status=400)
@@ -264,4 +264,4 @@ def test_table_schemas_are_read_as_powershell_saves_them(operator, name, tmp_pat
 
 def test_names_that_cannot_be_used(operator):
     assert "at most 255 bytes" in operator.api("PUT", f"queues/%2F/{'q' * 256}", {}, status=400)["reason"]
-    assert "must not be empty" in operator.cli("queues", "declare", "", code=1)
+    assert "must not be empty" in operator.cli("queues", "create", "", code=1)

@@ -108,16 +108,16 @@ def test_only_administrators_and_granted_users_read(capturing: Broker) -> None:
 
 
 def test_the_command_line(capturing: Broker) -> None:
-    cli(capturing, "push", "declare", "GCM", "shop", "-a", "PlatformCredential=any")
-    arn = cli(capturing, "push", "add-endpoint", "GCM", "shop", "device").strip()
+    cli(capturing, "push", "create", "GCM", "shop", "-a", "PlatformCredential=any")
+    arn = cli(capturing, "push", "create-endpoint", "GCM", "shop", "device").strip()
     of_endpoint = ["GCM", "shop", arn.split("/")[-1]]
-    cli(capturing, "push", "change-endpoint", *of_endpoint, "-a", "Enabled=false")
+    cli(capturing, "push", "update-endpoint", *of_endpoint, "-a", "Enabled=false")
     assert cli(capturing, "push", "endpoints", "GCM", "shop").split()[-3:] == ["false", "-", "device"]
     cli(capturing, "push", "delete-endpoint", *of_endpoint)
     assert "app/GCM/shop" in cli(capturing, "push")
     cli(capturing, "push", "delete", "GCM", "shop")
     assert "shop" not in cli(capturing, "push")
-    cli(capturing, "sms", "set", "-a", "DefaultSenderID=Shop")
+    cli(capturing, "sms", "update", "-a", "DefaultSenderID=Shop")
     assert "Shop" in cli(capturing, "sms")
     cli(capturing, "sms", "opt-out", NUMBER)
     assert NUMBER in cli(capturing, "sms", "opt-outs")

@@ -71,7 +71,7 @@ def test_a_publish_is_that_of_an_sns_client(broker, sqs, topic, hook):
 def test_a_fifo_topic_from_the_command_line(broker, sqs, sns, name):
     name += ".fifo"
     cli(broker, "create", name, "-a", "DisplayName=Pay", "--tag", "team=a", "--tag", "old=b")
-    cli(broker, "declare", name, "--untag", "old")
+    cli(broker, "create", name, "--untag", "old")
     topic, queue = Topic(sns, name, FifoTopic=True), Queue(sqs, FifoQueue=True)
     assert sns.list_tags_for_resource(ResourceArn=topic.arn)["Tags"] == [{"Key": "team", "Value": "a"}]
     assert all(text in cli(broker, "show", name) for text in (topic.arn, "Pay", "tag team"))

@@ -292,16 +292,16 @@ def test_command_line(broker: Broker, user: Signer, name: str, queue: str, tmp_p
         return subprocess.check_output(command, cwd=tmp_path, text=True, timeout=30)
     (tmp_path / "send.json").write_text(policy(allow("sqs:SendMessage")))
     (tmp_path / "trust.json").write_text(trusting(user.arn()))
-    iam("put-user-policy", name, "sending", "send.json")
-    iam("put-role", name, "trust.json")
-    iam("put-role-policy", name, "sending", "send.json")
-    iam("put-role", name, "trust.json", "--max-session-duration", "7200")
+    iam("users", "create-policy", name, "sending", "send.json")
+    iam("roles", "create", name, "trust.json")
+    iam("roles", "create-policy", name, "sending", "send.json")
+    iam("roles", "create", name, "trust.json", "--max-session-duration", "7200")
     session = user.assume(name, DurationSeconds=7200)
     for kind, who in (("user", user), ("role", session)):
         assert any(name in line and "sending" in line for line in iam(f"{kind}s").splitlines())
         assert sends(who, queue) == "ok"
-        iam(f"delete-{kind}-policy", name, "sending")
+        iam(f"{kind}s", "delete-policy", name, "sending")
         assert sends(who, queue) == "AccessDenied"
-    iam("clear-user", name)
-    iam("delete-role", name)
+    iam("users", "unrestrict", name)
+    iam("roles", "delete", name)
     assert (sends(user, queue), sends(session, queue)) == ("ok", "InvalidClientTokenId")

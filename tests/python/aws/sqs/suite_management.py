@@ -127,7 +127,7 @@ def test_a_fifo_name_of_another_protocol_is_reported_and_can_be_converted(broker
     for body in "ab":
         sqs.send_message(QueueUrl=name, MessageBody=body, MessageGroupId="g")
     eventually(lambda: any("without FIFO order" in line and name in line for line in broker.output))
-    cli("edit", name, "--fifo")
+    cli("update", name, "--fifo")
     assert [bodies(sqs.receive_message(QueueUrl=name)) for _ in range(2)] == [["a"], []]
 
 
@@ -226,12 +226,12 @@ def test_the_cli_uses_human_units(cli, sqs, name, tmp_path):
     lines = {" ".join(line.split()) for line in cli("show", fifo).splitlines()}
     assert {"visibility timeout 2m", "retention 4d", "maximum message size 256 KiB", "tags a=b",
             f"dead-letter queue {dlq}", "maximum receives 3", f"ARN {ARN}{fifo}"} <= lines
-    assert "has no unit" in cli("edit", fifo, "--delay", "5", code=2)
-    assert "nothing to change" in cli("edit", fifo, code=1)
-    cli("edit", fifo, "--dead-letter-queue", "none", "--access-policy", "none", "--remove-tag", "a")
+    assert "has no unit" in cli("update", fifo, "--delay", "5", code=2)
+    assert "nothing to change" in cli("update", fifo, code=1)
+    cli("update", fifo, "--dead-letter-queue", "none", "--access-policy", "none", "--untag", "a")
     assert not {"RedrivePolicy", "Policy"} & set(attributes_of(sqs, fifo))
 
-    cli("send", fifo, "hello", "--group-id", "g", "--attribute", "n=12345678901234567890123")
+    cli("publish", fifo, "hello", "--group-id", "g", "--attribute", "n=12345678901234567890123")
     assert "group id: g" in cli("receive", fifo, "--visibility-timeout", "0s")
     [message] = json.loads(cli("receive", fifo, "--json", "--wait", "5s"))
     assert message["attributes"] == {"n": {"type": "Number", "value": "12345678901234567890123"}}

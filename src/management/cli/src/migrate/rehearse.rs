@@ -38,7 +38,7 @@ pub(super) struct RehearseArgs {
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     /// How long to observe the traffic: 1s to 1h
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "60s")]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "60s")]
     #[arg(value_parser = seconds_in::<u64>(1..=3600))]
     seconds: u64,
 }

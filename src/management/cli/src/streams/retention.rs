@@ -27,7 +27,7 @@ pub(super) struct UpdateArgs {
     /// The stream name
     pub(super) name: String,
     /// How long messages are kept, e.g. 7d
-    #[arg(long, alias = "max-age", value_name = "DURATION", value_parser = age)]
+    #[arg(long, value_name = "DURATION", value_parser = age)]
     #[arg(required_unless_present = "max_size")]
     retention: Option<String>,
     /// How much is kept, e.g. 10GiB
