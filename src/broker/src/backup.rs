@@ -297,7 +297,7 @@ impl Source {
             copy(file, target)?;
             bytes += file.bytes();
         }
-        write_log(target, at, ledger.format())?;
+        write_log(target, at, ledger.checkpoint_format())?;
         verify_copy(&**target, BTreeSet::new()).map_err(unverified)?;
         let key = target.keyring().and_then(|keyring| keyring.stored().keys.pop());
         Ok(Backup {

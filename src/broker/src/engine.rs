@@ -37,6 +37,7 @@ use isthmus_core::{
 };
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
+use isthmus_upgrade::{Notice, Upgrade};
 use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
@@ -123,6 +124,8 @@ struct Elected {
     election: Election,
     /// The term that it has proposed to begin.
     proposed: Option<u64>,
+    /// What the entry that begins the term converts.
+    conversions: Vec<Notice>,
 }
 
 /// Ledger, dispatcher, and the way into the log.
@@ -198,7 +201,11 @@ impl Engine {
         // The dispatcher needs a ledger that has this entry applied. That is safe before the commit:
         // clients are told nothing before later entries are committed, which follow it in the log.
         // Nobody else reads this log.
-        let facts = state_machine.ledger.term_facts(node.term(), options.salt(node.term()), true);
+        let (ledger, term) = (&state_machine.ledger, node.term());
+        let upgrade = Upgrade::of_single_node(ledger);
+        let mut facts = ledger.term_facts(term, options.salt(term), upgrade.format);
+        facts.extend(upgrade.facts);
+        upgrade.notices.iter().for_each(Notice::log);
         let entry = Arc::new(Leading::first_entry(facts, &mut clock));
         let index = node.propose(Proposal::without_position(&entry));
         state_machine.apply(index, None, &entry);
@@ -357,7 +364,11 @@ impl Engine {
             }
             Input::Lead(election) => {
                 self.step_down();
-                self.role = Role::Standby(Some(Elected { election, proposed: None }));
+                self.role = Role::Standby(Some(Elected {
+                    election,
+                    proposed: None,
+                    conversions: Vec::new(),
+                }));
                 // The entries that begin a term can stall too.
                 if self.integrity == Integrity::Intact {
                     self.commits.proposed(0);
@@ -409,18 +420,15 @@ impl Engine {
         if elected.proposed.is_some() || self.state_machine.applied_term != elected.election.term {
             return;
         }
-        let reference = self.clocks.reference();
-        let is_blocked = self.is_downtime_unconfirmed(reference);
-        self.clocks.set_blocked_term(is_blocked.then_some(elected.election.term));
-        if is_blocked {
-            return;
-        }
-        let mut clock = self.term_clock(reference);
+        let mut clock = self.term_clock(self.clocks.reference());
         let Role::Standby(Some(elected)) = &mut self.role else { return };
         let ledger = &self.state_machine.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
         elected.proposed = Some(term);
-        let facts = ledger.term_facts(term, self.dispatcher.salt(term), false);
+        let upgrade = Upgrade::of_cluster(ledger, elected.election.readable_format);
+        let mut facts = ledger.term_facts(term, self.dispatcher.salt(term), upgrade.format);
+        facts.extend(upgrade.facts);
+        elected.conversions = upgrade.notices;
         let entry = Arc::new(Leading::first_entry(facts, &mut clock));
         let position = LogPosition { term, number: 0 };
         elected.election.proposer.propose(Proposal::with_position(position, &entry, 0));
@@ -526,7 +534,8 @@ impl Engine {
                     replica_applied == Applied::Counts
                         && position.is_some_and(|position| Some(position.term) == elected.proposed)
                 };
-                if let Some(Elected { election, .. }) = elected.take_if(has_begun) {
+                if let Some(Elected { election, conversions, .. }) = elected.take_if(has_begun) {
+                    conversions.iter().for_each(Notice::log);
                     let Election { proposer, lease, .. } = election;
                     let log = LogAccess::Cluster { proposer, lease };
                     let clock = self.term_clock(self.clocks.reference());

@@ -430,6 +430,7 @@ impl Broker {
         assembly.durable = Some(Arc::new(Durable::new(log.reader(), news)));
         let directory = network.dialer().local().directory.clone();
         directory.set_vote_floor(vote_floor);
+        directory.set_format(formats::oldest_offered(&recovered.ledger));
         let damage = Arc::new(Damage::new(directory, position != Position::Alone));
         assembly.on_failure.damage.get_or_init(|| Arc::clone(&damage));
         if let Some(found) = found {
@@ -761,7 +762,7 @@ impl Applier {
                 None => Target::damaged(storage, suspect),
             };
             let received = target.and_then(|target| {
-                // Nobody listens if the sender is an earlier release.
+                // Nobody listens if the transfer has ended.
                 incoming.inventory.send(target.inventory()).ok();
                 let received = target.receive(at, chunks)?;
                 space.map_or(Ok(()), |space| space.check(received.ledger(), &pager))?;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use isthmus_core::Fact;
 use isthmus_core::paging::{
     IndexRef, IndexSlot, Originals, Page, PageKey, UnwrittenPage, WrittenRun, encode_index,
 };
-use isthmus_core::{FORMAT_4, Fact};
 use isthmus_storage::fs::Pace;
 use isthmus_storage::pages::{PageAddress, PageFile, PageOptions, PageWriter};
 use isthmus_storage::{Error, SharedStorage, Storage};
@@ -30,7 +30,7 @@ impl IndexingWriter {
         Ok(IndexingWriter { writer, placed: Placed::new(), originals: None })
     }
 
-    /// Writes each body once from now on. It needs format 5.
+    /// Writes each body once from now on.
     pub(crate) fn share_bodies(&mut self) {
         self.originals.get_or_insert_default();
     }
@@ -59,20 +59,14 @@ impl IndexingWriter {
         self.writer.bytes() >= file_bytes.saturating_mul(factor)
     }
 
-    /// Makes the file durable. Its pages come from a ledger in `format` that had applied no entry
-    /// after `applied`.
-    pub(crate) fn finish(
-        mut self,
-        applied: u64,
-        format: u32,
-    ) -> Result<(Arc<PageFile>, Placed), Error> {
-        let index = (format >= FORMAT_4).then(|| encode_index(&self.placed));
-        let index = index.map(|content| self.write(&content)).transpose()?;
+    /// Makes the file durable. Its pages come from a ledger that had applied no entry after `applied`.
+    pub(crate) fn finish(mut self, applied: u64) -> Result<(Arc<PageFile>, Placed), Error> {
+        let index = self.write(&encode_index(&self.placed))?;
         let pages = self.placed.len() as u32;
         for (number, (page, _)) in (0..).zip(&mut self.placed) {
             let page = Arc::make_mut(page);
             page.as_of = applied;
-            page.slot = index.map(|index| IndexSlot { index, number, pages });
+            page.slot = Some(IndexSlot { index, number, pages });
         }
         Ok((self.writer.finish()?, self.placed))
     }

@@ -114,7 +114,7 @@ pub struct CertificateIdentity {
     pub template: Template,
     /// Its SHA-256 fingerprint, if it was accepted as a pinned certificate.
     pub pin: Option<[u8; 32]>,
-    /// Its validity period in seconds since 1970; `None` behind a TLS proxy or an older standby.
+    /// Its validity period in seconds since 1970; `None` behind a TLS proxy.
     pub validity: Option<(i64, i64)>,
     /// The subject of a CA that the client has sent, if it expires first. `validity` is then its.
     pub expiring_ca: Option<Box<str>>,

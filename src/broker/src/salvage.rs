@@ -96,7 +96,7 @@ pub fn salvage(
     };
     rewrite(&mut salvage, &mut pages, &target, encodings, at.index)?;
     write_alone(&*target, salvage.ledger(), at, &watch::channel(false).1)?;
-    write_log(&target, at, salvage.ledger().format())?;
+    write_log(&target, at, salvage.ledger().checkpoint_format())?;
     report.queues = salvage.report();
     report.unattributed_pages = salvage.unattributed_pages();
     drop(salvage);
@@ -180,7 +180,7 @@ fn rewrite(
         writer.finish().map(|_| segment)
     })?;
     let finish = |salvage: &mut Salvage, writer: IndexingWriter| -> Result<(), Error> {
-        let (_, placed) = writer.finish(applied, salvage.ledger().format())?;
+        let (_, placed) = writer.finish(applied)?;
         placed.iter().for_each(|(page, written)| salvage.page_out(page, written));
         Ok(())
     };

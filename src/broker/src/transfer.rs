@@ -110,7 +110,7 @@ impl Source {
         on_damage: impl FnOnce(u64, StorageError),
     ) -> io::Result<()> {
         let all_files = self.files.len();
-        // Earlier releases send no inventory and understand no plan.
+        // A receiver that could not list what it has gets everything.
         if !inventory.is_empty() {
             let plan = self.reduce(&Inventory::decode(&mut inventory)?);
             out.write_all(&[PLAN])?;
@@ -263,7 +263,7 @@ fn receive_page_file(
         && file.sent_bytes() == len
         && file.sent_header() == header
     {
-        // Repairs and earlier releases also send files that this node has, and may be using.
+        // Repairs also send files that this node has, and may be using.
         io::copy(&mut input.take(left), &mut io::sink())?;
         return Ok(file);
     }
@@ -302,7 +302,7 @@ impl Received {
         note.extend(term.to_le_bytes());
         small::write(storage, NOTE, &note)?;
         repair_format(storage)?;
-        state_format(storage, ledger.format())?;
+        state_format(storage, ledger.checkpoint_format())?;
         // A shutdown must not interrupt this, or it would look like a failure of the disk.
         let (_, never) = watch::channel(false);
         let entries = ledger.entries_without_log(ENTRY_BYTES);

@@ -47,7 +47,7 @@
 //!
 //! An ack report tells the receiver which entries it had, so that it notices if its disk lost them.
 //! It is two positions in the log: the last entry that the receiver acknowledged to the sender, and
-//! the last one that the sender acknowledged to the receiver. Earlier releases leave it out.
+//! the last one that the sender acknowledged to the receiver.
 //!
 //! A refusal may also replace the challenge. The key of the HMAC is the join token. Its message is
 //! `isthmus peer dialler` or `isthmus peer acceptor`, followed by the hello and the challenge as
@@ -78,8 +78,7 @@
 //!                                               u8 2, position expected, position found
 //! snapshot    9 begin                 1 MiB     vote; last position; position of the membership;
 //!                                               u32 length, the membership as in the log
-//!            20 inventory             16 MiB    what the receiver has; answers begin, from protocol
-//!                                               version 2 on
+//!            20 inventory             16 MiB    what the receiver has; answers begin
 //!            10 data                  1 MiB     bytes of the snapshot
 //!            11 end                   0
 //!            12 abort                 4 KiB     the reason in UTF-8
@@ -104,8 +103,8 @@
 //! until one begins a new run. A connection carries one run or one other request at a time; the
 //! dialler opens more connections as needed. So heartbeats and votes never wait behind entries.
 //!
-//! From protocol version 3 on, a connection for clients is a *tunnel*: HTTP/2 follows the handshake.
-//! Each client is a `POST` with status 200, whose two bodies carry what a connection of its own would.
+//! A connection for clients is a *tunnel*: HTTP/2 follows the handshake. Each client is a `POST` with
+//! status 200, whose two bodies carry the frames of the purpose `client`, and then the client's bytes.
 
 mod addresses;
 mod append;

@@ -193,10 +193,9 @@ impl File {
     fn log_preview(&self, config: &Config) {
         // It was read before: there is nothing wrong with the file itself.
         let Ok(document) = Document::parse(&self.json) else { return };
-        // Not logged: `check --strict` would then fail for the export of any upgraded broker.
-        for flag in document.disabled_behaviours() {
-            let (file, name) = (&self.file, flag.name());
-            complain(&format_args!("warning: {file} would disable the behaviour flag {name}"));
+        // Not logged: `check --strict` would then fail for a file that is imported correctly.
+        for notice in document.conversions() {
+            complain(&format_args!("note: {} is from an earlier release: {notice}", self.file));
         }
         let left_out = left_out(document, config).unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {

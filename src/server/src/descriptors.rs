@@ -61,8 +61,7 @@ pub(crate) fn are_available(listener: &str) -> bool {
 
 /// The listener for other nodes, which stays within its part of the reserve.
 ///
-/// Before 0.5, a standby opens a connection for each client, and only the handshake tells these from
-/// consensus traffic. So connections are not refused here: they wait in the listen backlog.
+/// Connections are not refused here, because consensus needs them: they wait in the listen backlog.
 pub(crate) struct PeerListener(pub(crate) TcpListen);
 
 impl Listen for PeerListener {

@@ -202,7 +202,7 @@ fn configuration_error_is_one_line() {
 fn version_and_unknown_options() {
     let output = isthmus().arg("--version").output().expect("runs");
     let version = format!(
-        "isthmus {} (commit {}, data format 6)\n",
+        "isthmus {} (commit {}, data format 7)\n",
         env!("CARGO_PKG_VERSION"),
         env!("ISTHMUS_BUILD_COMMIT")
     );

@@ -74,7 +74,7 @@ fn stopped_broker_verifies_and_a_running_one_is_refused() {
     let before = content(dir);
     let (code, stdout, stderr) = storage("verify", dir, &[]);
     assert_eq!((code, stderr.as_str()), (Some(0), ""), "{stdout}");
-    assert!(stdout.contains(", format 6\n") && stdout.ends_with("\nno damage\n"), "{stdout}");
+    assert!(stdout.contains(", format 7\n") && stdout.ends_with("\nno damage\n"), "{stdout}");
     let (code, stdout, stderr) = storage("inspect", dir, &[]);
     assert_eq!((code, stderr.as_str()), (Some(0), ""), "{stdout}");
     assert!(stdout.contains(&format!("  {}  ", segment(dir))), "{stdout}");

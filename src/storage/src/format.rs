@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The newest version of the data directory that this build reads and writes.
-pub const FORMAT_VERSION: u32 = 6;
+pub const FORMAT_VERSION: u32 = 7;
 /// The version that every directory has at least once this build has opened it. Later ones begin
 /// with [`state_format`]: the members of a cluster go over to them together, and until then the
 /// release before can still open the directory.

@@ -19,6 +19,7 @@ pub use conversion::Conversion;
 pub use document::convert_document;
 pub use flags::Flag;
 pub use notice::{Action, Notice};
+pub use stored::Upgrade;
 
 impl Conversion {
     fn run(&mut self) {

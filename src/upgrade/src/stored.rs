@@ -2,10 +2,68 @@
 
 use std::sync::Arc;
 
-use isthmus_core::{Fact, Ledger};
+use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger};
+use isthmus_model::{SettingKey, SettingKind};
 
 use crate::conversion::Origin;
-use crate::{Conversion, Flag};
+use crate::{Conversion, Flag, Notice};
+
+/// The setting with which releases 0.3 to 0.5 remember to enable the flags of a new cluster.
+const NEW_DATA: &str = "data.new";
+
+/// What the first entry of a term adds to upgrade a ledger.
+#[derive(Debug, Default)]
+pub struct Upgrade {
+    /// The format in which the term begins.
+    pub format: u32,
+    /// The changes of settings.
+    pub facts: Vec<Fact>,
+    /// What to log once the entry is committed.
+    pub notices: Vec<Notice>,
+}
+
+impl Upgrade {
+    /// The upgrade for a node that is not in a cluster.
+    pub fn of_single_node(ledger: &Ledger) -> Upgrade {
+        Upgrade::to(ledger, FORMAT_NEWEST)
+    }
+
+    /// The upgrade for a cluster's leader, whose connected members all read `readable`.
+    ///
+    /// A log in format 6 keeps it until the log shows that all members read the next, so that they
+    /// can roll back. New and older logs switch at once, because no term runs in their formats.
+    pub fn of_cluster(ledger: &Ledger, readable: u32) -> Upgrade {
+        let format = if ledger.format() < FORMAT_6 { readable } else { ledger.format() };
+        Upgrade::to(ledger, format)
+    }
+
+    fn to(ledger: &Ledger, format: u32) -> Upgrade {
+        let (settings, keeps_format_6) = (ledger.settings(), format == FORMAT_6);
+        let mut upgrade = Upgrade { format, ..Upgrade::default() };
+        let mut set = |key: &SettingKey, value| {
+            upgrade.facts.push(Fact::Setting { key: key.clone(), value });
+        };
+        // Repeated in each term, because a leader with release 0.5 may have disabled a flag again.
+        if ledger.format() < FORMAT_NEWEST && !ledger.topology().vhosts().is_empty() {
+            let conversion = Conversion::of_ledger_in(ledger, keeps_format_6);
+            conversion.changes().for_each(|(key, value)| set(key, Some(Arc::clone(value))));
+            upgrade.notices = conversion.notices().to_vec();
+        }
+        if keeps_format_6 {
+            // Members with release 0.5 then behave like this one.
+            let keys = Flag::ALL.iter().map(|flag| flag.key());
+            let disabled = keys.filter(|key| settings.get(key).is_none());
+            disabled.for_each(|key| set(&key, Some(Arc::default())));
+        } else {
+            settings.of_kind(SettingKind::Behaviour).for_each(|(key, _)| set(key, None));
+        }
+        let new_data = SettingKey::global(SettingKind::Parameter, NEW_DATA);
+        if settings.get(&new_data).is_some() {
+            set(&new_data, None);
+        }
+        upgrade
+    }
+}
 
 impl Conversion {
     /// What a single node would convert in a ledger before format 7.
@@ -30,13 +88,61 @@ impl Conversion {
         conversion.run();
         conversion
     }
+}
 
-    /// The facts that store the converted definitions.
-    pub fn facts(&self) -> Vec<Fact> {
-        let set = |(key, value): (&_, &_)| Fact::Setting {
-            key: Clone::clone(key),
-            value: Some(Arc::clone(value)),
-        };
-        self.changes().map(set).collect()
+#[cfg(test)]
+mod tests {
+    use isthmus_core::LogEntry;
+    use isthmus_model::{IdSalt, Time};
+
+    use super::*;
+
+    fn apply(ledger: &mut Ledger, facts: Vec<Fact>) {
+        ledger.apply(&LogEntry { time: Time(1), facts });
+    }
+
+    fn begin_term(ledger: &mut Ledger, Upgrade { format, facts, .. }: Upgrade) {
+        let term = ledger.term() + 1;
+        apply(ledger, [ledger.term_facts(term, IdSalt(term), format), facts].concat());
+    }
+
+    fn stored_in(format: u32) -> Ledger {
+        let mut ledger = Ledger::new();
+        let switch = ledger.switch_to(format);
+        apply(&mut ledger, [Fact::Term(1), Fact::DeclareVhost("/".into())].into());
+        apply(&mut ledger, switch.into_iter().collect());
+        ledger
+    }
+
+    fn enabled(ledger: &Ledger) -> usize {
+        ledger.settings().of_kind(SettingKind::Behaviour).count()
+    }
+
+    #[test]
+    fn only_a_cluster_in_format_6_waits_for_its_members() {
+        for (ledger, format) in
+            [(Ledger::new(), 7), (stored_in(2), 7), (stored_in(5), 7), (stored_in(6), 6)]
+        {
+            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_NEWEST).format, format);
+            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_6).format, FORMAT_6);
+            assert_eq!(Upgrade::of_single_node(&ledger).format, FORMAT_NEWEST);
+        }
+    }
+
+    #[test]
+    fn flags_are_enabled_in_format_6_and_removed_afterwards() {
+        let mut ledger = stored_in(FORMAT_6);
+        for _ in 0..2 {
+            let upgrade = Upgrade::of_cluster(&ledger, FORMAT_NEWEST);
+            begin_term(&mut ledger, upgrade);
+            assert_eq!((ledger.format(), enabled(&ledger)), (FORMAT_6, Flag::ALL.len()));
+            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_NEWEST).facts, []);
+            // As a leader with release 0.5 can do.
+            apply(&mut ledger, vec![Fact::Setting { key: Flag::QueueTrash.key(), value: None }]);
+        }
+        let upgrade = Upgrade::of_single_node(&ledger);
+        begin_term(&mut ledger, upgrade);
+        assert_eq!((ledger.format(), enabled(&ledger)), (FORMAT_NEWEST, 0));
+        assert_eq!(Upgrade::of_single_node(&ledger).facts, []);
     }
 }

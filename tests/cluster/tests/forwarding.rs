@@ -31,7 +31,7 @@ impl Handler for Accepting {
         unreachable!("only clients connect")
     }
 
-    fn admit(&self, _: Identity, _: &ClientHeader, _: bool) -> Result<(), String> {
+    fn admit(&self, _: Identity, _: &ClientHeader) -> Result<(), String> {
         Ok(())
     }
 
@@ -76,15 +76,8 @@ struct Nodes {
 
 impl Nodes {
     fn new() -> Nodes {
-        Nodes::with_protocols([3, 3])
-    }
-
-    fn with_protocols(newest: [u16; 2]) -> Nodes {
-        let [leader, standby] = [0, 1].map(|index| {
-            let mut local = local(identity(MemberId(index as u64 + 1)), &Security::default());
-            local.options.versions.protocol = 1..=newest[index];
-            local
-        });
+        let [leader, standby] =
+            [1, 2].map(|id| local(identity(MemberId(id)), &Security::default()));
         let (sender, accepted) = mpsc::unbounded_channel();
         let server = PeerServer::new(leader.clone(), Arc::new(Accepting(sender)));
         let wire = Wire { server, dials: Arc::default(), cut: watch::Sender::default() };
@@ -199,13 +192,11 @@ async fn a_silent_network_ends_both_sides_and_a_new_tunnel_follows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storm_needs_no_retries_with_any_release() {
-    for (protocols, dials_max) in [([3, 3], 4), ([2, 3], 500), ([3, 2], 500)] {
-        let nodes = Nodes::with_protocols(protocols);
-        let clients = join_all((0..500).map(|_| nodes.open())).await;
-        assert!(clients.iter().all(Result::is_ok));
-        assert!(nodes.wire.dials.load(Ordering::Relaxed) <= dials_max);
-    }
+async fn a_storm_needs_no_retries() {
+    let nodes = Nodes::new();
+    let clients = join_all((0..500).map(|_| nodes.open())).await;
+    assert!(clients.iter().all(Result::is_ok));
+    assert!(nodes.wire.dials.load(Ordering::Relaxed) <= 4);
 }
 
 #[tokio::test(start_paused = true)]

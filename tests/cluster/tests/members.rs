@@ -156,10 +156,6 @@ async fn absent_replica_never_votes_and_delays_no_change() {
     one.lead(&[]).await;
     let id = MemberId::new(9, 1).expect("a valid incarnation");
     let replica = MemberAddress { id, addr: "127.0.0.1:1".to_owned() };
-    one.member.set_format(3);
-    let refused = one.member.add_replica(&replica).await.expect_err("old members may return");
-    assert!(refused.to_string().contains("upgrade all nodes"), "{refused}");
-    one.member.set_format(4);
     one.member.add_replica(&replica).await.expect("added");
     let refused = one.member.join(&replica).await.expect_err("it stays a replica");
     assert!(refused.to_string().contains("is a replica"), "{refused}");

@@ -190,8 +190,11 @@ async fn rejects_unknown_versions() {
     };
     let log = Versions::default().log_format;
     let refused = node.ask(with(4..=5, log.clone())).await;
-    node.refuses(refused, "this node supports 1 to 3, the caller 4 to 5").await;
-    let refused = node.ask(with(1..=1, 100..=101)).await;
+    node.refuses(refused, "this node supports 3 to 3, the caller 4 to 5").await;
+    // Release 0.4.
+    let refused = node.ask(with(1..=2, 1..=5)).await;
+    node.refuses(refused, "upgraded to 0.5 first").await;
+    let refused = node.ask(with(3..=3, 100..=101)).await;
     node.refuses(refused, "no common log format").await;
     // A later release that still supports these versions.
     node.ask(with(1..=4, 1..=101)).await.expect("the highest common one");

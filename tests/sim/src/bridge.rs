@@ -81,10 +81,8 @@ impl Feeder {
     ) -> Result<(), Disconnected> {
         if !self.is_stream {
             client.declare(SOURCE).await?;
-        } else if declare_stream(client, SOURCE, Vec::new()).await.is_err() {
-            // It is refused while an older member cannot read streams.
-            sleep(Duration::from_millis(100)).await;
-            return Err(Disconnected);
+        } else {
+            declare_stream(client, SOURCE, Vec::new()).await?;
         }
         while !context.stops() {
             let first = self.last + 1;

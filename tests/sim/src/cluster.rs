@@ -126,7 +126,7 @@ impl Members {
 }
 
 /// How many of a hundred nodes of the release before are upgraded when they restart.
-const UPGRADED_PERCENT: u64 = 30;
+const UPGRADED_PERCENT: u64 = 60;
 
 /// Lets the leader add joining nodes, one at a time.
 pub(crate) async fn add_members(running: Running, members: Members) {
@@ -222,7 +222,7 @@ impl<'a> Cluster<'a> {
             written: Tally::default(),
         };
         for _ in 0..setup.nodes {
-            let is_old = setup.begins_old && rng.chance(60);
+            let is_old = setup.begins_old;
             this.add(rng.next_u64(), |new| NodeIncarnation { founds: true, is_old, ..new });
         }
         this
@@ -418,7 +418,13 @@ impl<'a> Cluster<'a> {
             let disk = &self.disks[node].disk;
             disk.inject(disk.operations() + self.rng.below(60), Fault::PowerCut);
         }
-        if self.members.of(node).is_old && (self.is_healed || self.rng.chance(UPGRADED_PERCENT)) {
+        // A cluster is founded with one release.
+        let has_format =
+            |(_, node): &(_, Arc<Node>)| node.broker.format().in_use >= OLD_FORMAT.into();
+        let is_founded = self.running.all().iter().any(has_format);
+        if self.members.of(node).is_old
+            && (self.is_healed || is_founded && self.rng.chance(UPGRADED_PERCENT))
+        {
             tracing::info!(node, "upgrading a node");
             self.members.upgrade(node);
         }
@@ -443,7 +449,7 @@ impl<'a> Cluster<'a> {
             let context = (&self.net, &self.disks[node], self.rng.next_u64());
             let (who, setup) =
                 (self.members.of(node), (self.setup, Arc::clone(&self.clocks[node])));
-            let keys = self.encryption.as_mut().filter(|_| !who.is_old);
+            let keys = self.encryption.as_mut();
             let keys = keys.and_then(|keys| keys.starting(node, &context.1.disk, power_fails));
             let started =
                 Node::start(who, setup, context, keys, &self.simulation, on_failure).await;

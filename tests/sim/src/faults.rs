@@ -24,9 +24,8 @@ pub(crate) async fn inject_faults(
     later: Duration,
     oracle: &Oracle,
 ) -> Result<(), Violation> {
-    // Usually enough time for the cluster to start, and sometimes for the newest format to begin.
-    let formats = if rng.chance(30) { 2000 } else { 0 };
-    let start = Duration::from_millis(300 + rng.below(700) + formats);
+    // Usually enough time for the cluster to start.
+    let start = Duration::from_millis(300 + rng.below(700));
     cluster.run_until(Instant::now() + start + later).await?;
     if let Faults::Lasting(kinds) = plan.faults {
         return degraded::run(cluster, rng, kinds, plan.events, oracle).await;

@@ -127,7 +127,6 @@ async fn declare(client: &mut Client) -> Result<(), Disconnected> {
 pub(crate) async fn sender(groups: Groups, context: ClientContext, mut rng: Rng) {
     while let Some(mut client) = context.connect(&mut rng).await {
         send(&groups, &context, &mut rng, &mut client).await.unwrap_or_default();
-        // It is refused while an older member cannot read leases.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

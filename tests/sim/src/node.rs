@@ -88,7 +88,7 @@ pub(crate) struct NodeIncarnation {
 }
 
 /// The newest log format that the release before reads.
-pub(crate) const OLD_FORMAT: u16 = 2;
+pub(crate) const OLD_FORMAT: u16 = 6;
 
 impl NodeIncarnation {
     /// Its member id.
@@ -136,7 +136,7 @@ impl Handler for Serving {
         Box::pin(std::future::ready(Bytes::new()))
     }
 
-    fn admit(&self, _peer: Identity, _header: &ClientHeader, _: bool) -> Result<(), String> {
+    fn admit(&self, _peer: Identity, _header: &ClientHeader) -> Result<(), String> {
         let leads = self.0.lock().as_ref().is_some_and(|broker| *broker.leads().borrow());
         if leads { Ok(()) } else { Err("this node is not the leader".to_owned()) }
     }
@@ -269,7 +269,7 @@ impl Node {
             security: Security::default(),
             options: PeerOptions {
                 versions: if incarnation.is_old {
-                    Versions { log_format: 1..=OLD_FORMAT, protocol: 1..=2 }
+                    Versions { log_format: OLD_FORMAT..=OLD_FORMAT, ..Versions::default() }
                 } else {
                     Versions::default()
                 },
@@ -342,15 +342,14 @@ impl Node {
         let clients = Mutex::default();
         let env = Environment::simulated(simulation, !seed);
         let mut runner = ServiceRunner::new(broker.leads(), env.clone());
-        let serves_aws = setup.serves_aws && !incarnation.is_old;
-        let aws = serves_aws.then(|| crate::aws::endpoint(&broker, env.clone()));
+        let aws = setup.serves_aws.then(|| crate::aws::endpoint(&broker, env.clone()));
         if let Some(endpoint) = &aws {
             endpoint.start_topic_routing(&mut runner);
             endpoint.enable_deliveries();
             endpoint.start_move_tasks(&mut runner);
             endpoint.start_shard_expiry(&mut runner);
         }
-        if setup.bridges && !incarnation.is_old {
+        if setup.bridges {
             crate::bridge::start(&broker, env, &mut runner, setup.streams);
         }
         let services = Mutex::new(Some(runner));

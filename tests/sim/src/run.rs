@@ -84,8 +84,7 @@ fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
     let (serves_aws, streams) = (seed % 5 == 3 && !plan.is_encrypted, seed % 2 == 1);
     let setup = Setup {
         nodes: plan.nodes,
-        // Topics and streams need the newest format, so fewer of their runs begin without it.
-        begins_old: rng.chance(if serves_aws || streams { 10 } else { 40 }),
+        begins_old: rng.chance(30),
         clocks_apart: Duration::from_millis(if rng.chance(50) { 0 } else { rng.below(100_000) }),
         clocks_jump: rng.chance(30),
         power_fails: plan.faults != Faults::LostTails,

@@ -28,7 +28,6 @@ impl Jobs {
     pub(crate) async fn run(context: ClientContext, mut rng: Rng) -> Jobs {
         let mut jobs = Jobs::default();
         while let Some(client) = context.connect(&mut rng).await {
-            // Repeats are refused while an older member cannot fire them.
             jobs.schedule(client).await.unwrap_or_default();
             tokio::time::sleep(Duration::from_millis(100 + rng.below(500))).await;
         }

@@ -77,7 +77,6 @@ impl Coordinator {
         };
         while let Some(client) = context.connect(&mut rng).await {
             coordinator.work(client, &mut rng).await.unwrap_or_default();
-            // A prepare is refused while an older member cannot read it.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         coordinator

@@ -61,7 +61,7 @@ fn committed(member: &Member, since: Instant) -> Option<LogId> {
         member.lease().holds().then_some(status.committed)?
     } else {
         status.leader_silent.filter(|silent| *silent < waited)?;
-        // A leader without a majority still sends heartbeats. Earlier releases have no report.
+        // A leader without a majority still sends heartbeats.
         let report = member.health().of(status.leader?);
         let has_majority = report.is_none_or(|report| report.condition.progress.is_in_sync);
         member.leader_commit().filter(|_| has_majority)?

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_core::paging::{Gathered, Originals, PageContent, PageKey, PageReader, UnwrittenPage};
-use isthmus_core::{FORMAT_5, Ledger, PagingScope};
+use isthmus_core::{Ledger, PagingScope};
 use isthmus_model::{QueueId, Sequence};
 use isthmus_storage::{Error, pages};
 
@@ -35,7 +35,7 @@ impl Round {
     /// Writes to pages what is wanted, and lets the ledger refer to them.
     pub(super) fn page_out(&self, wanted: &Arc<PagingScope>) -> Result<(), Ended> {
         let asked = Arc::clone(wanted);
-        let ((streams, queues), may_share, has_copies) = self.ask(move |engine| {
+        let ((streams, queues), has_copies) = self.ask(move |engine| {
             let ledger = engine.ledger();
             let mut queues = ledger.unpaged_queues();
             queues.extend(ledger.queues_in(&asked.files));
@@ -43,7 +43,7 @@ impl Round {
             queues.dedup();
             let is_stream = |id: &QueueId| ledger.queue(*id).is_some_and(|q| q.stream.is_some());
             let queues: (Vec<_>, Vec<_>) = queues.into_iter().partition(is_stream);
-            (queues, ledger.format() >= FORMAT_5, ledger.shares_bodies())
+            (queues, ledger.shares_bodies())
         })?;
         self.write_segments(streams, wanted)?;
         let (mut open, mut reader) = (None::<IndexingWriter>, PageReader::default());
@@ -62,7 +62,7 @@ impl Round {
                         open.insert(IndexingWriter::create(&self.storage, number, self.pace)?)
                     }
                 };
-                if may_share && (has_copies || !reader.is_empty()) {
+                if has_copies || !reader.is_empty() {
                     writer.share_bodies();
                 }
                 writer.append(page)?;
@@ -95,8 +95,7 @@ impl Round {
 
     /// Makes a file durable, and lets the ledger refer to its pages.
     fn refer_to(&self, writer: IndexingWriter) -> Result<(), Ended> {
-        let (applied, format) = self.ask(|engine| (engine.applied(), engine.ledger().format()))?;
-        let (file, placed) = writer.finish(applied, format)?;
+        let (file, placed) = writer.finish(self.ask(|engine| engine.applied())?)?;
         self.pager.add(file);
         let mut placed = placed.into_iter();
         while placed.len() > 0 {

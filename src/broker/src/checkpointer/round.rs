@@ -123,7 +123,7 @@ impl Round {
         }
         let content =
             |out: &mut dyn Write| write_entries(ledger.entries(ENTRY_BYTES), out, &self.stop);
-        state_format(&*self.storage, ledger.format())?;
+        state_format(&*self.storage, ledger.checkpoint_format())?;
         let meta = checkpoint::write_paced(&*self.storage, index, term, self.pace, content)?;
         self.checkpoint.set(point_of(&ledger, index, term));
         tracing::debug!(index, kept_from, bytes = meta.bytes, "checkpoint");

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_cluster::member::{Member, MemberId};
-use isthmus_core::FORMAT_5;
 use isthmus_model::Time;
 use tokio::time::{Instant, sleep};
 
@@ -46,7 +45,6 @@ impl ClockComparer {
     /// Publishes a comparison. Returns false if further reports could improve it.
     fn compare(&self) -> bool {
         let (status, health) = (self.member.status(), self.member.health());
-        let formats = self.member.formats().members;
         let (own, now) = (self.clocks.system_time(), Instant::now());
         let clock_of = |id: MemberId| {
             if id == status.id {
@@ -55,14 +53,10 @@ impl ClockComparer {
             let report = health.of(id).filter(|report| report.round_trip <= ROUND_TRIP_MAX)?;
             Some(Time(0) + report.wall_clock + now.duration_since(report.received))
         };
-        let is_old = |id: &MemberId| {
-            let format = formats.iter().find(|(member, _)| member == id).and_then(|one| one.1);
-            format.is_some_and(|format| u32::from(format) < FORMAT_5) && clock_of(*id).is_none()
-        };
         let voters = || status.peers.iter().filter(|one| one.is_voter).map(|one| one.peer.id);
         let known: Vec<Time> = voters().filter_map(clock_of).collect();
         let is_complete = known.len() == voters().count();
-        let mut reference = decide(known, voters().filter(is_old).count(), voters().count());
+        let mut reference = decide(known, voters().count());
         if let Some(reference) = &mut reference
             && distance(reference.time, own) <= PRECISION
         {
@@ -97,16 +91,11 @@ impl ClockComparer {
     }
 }
 
-/// The latest time that the clocks of a majority of the `voters` have reached. Of the voters whose
-/// clocks are not `known`, `old` run an earlier release.
-fn decide(mut known: Vec<Time>, old: usize, voters: usize) -> Option<Reference> {
+/// The latest time that the clocks of a majority of the `voters` have reached.
+fn decide(mut known: Vec<Time>, voters: usize) -> Option<Reference> {
     let majority = voters / 2 + 1;
     known.sort_unstable();
-    let Some(index) = known.len().checked_sub(majority) else {
-        let time = *known.first().filter(|_| known.len() + old >= majority)?;
-        return Some(Reference { time, support: Support::OldPeers });
-    };
-    let time = known[index];
+    let time = known[known.len().checked_sub(majority)?];
     let near = known.iter().filter(|clock| distance(**clock, time) <= CLOCK_TOLERANCE).count();
     let support = match voters {
         1 => Support::Alone,
@@ -120,24 +109,23 @@ fn decide(mut known: Vec<Time>, old: usize, voters: usize) -> Option<Reference> 
 mod tests {
     use super::*;
 
-    fn decided(seconds: &[u64], old: usize, voters: usize) -> Option<(u64, Support)> {
+    fn decided(seconds: &[u64], voters: usize) -> Option<(u64, Support)> {
         let known = seconds.iter().map(|s| Time::from_millis(s * 1000)).collect();
-        decide(known, old, voters).map(|one| (one.time.as_millis() / 1000, one.support))
+        decide(known, voters).map(|one| (one.time.as_millis() / 1000, one.support))
     }
 
     #[test]
     fn a_minority_cannot_advance_the_time() {
-        assert_eq!(decided(&[900, 100, 101], 0, 3), Some((101, Support::Majority)));
-        assert_eq!(decided(&[1, 100, 101], 0, 3), Some((100, Support::Majority)));
-        assert_eq!(decided(&[900, 100], 1, 3), Some((100, Support::Disputed)));
-        assert_eq!(decided(&[900, 900, 100, 100], 0, 5), Some((100, Support::Disputed)));
-        assert_eq!(decided(&[900], 0, 3), None);
+        assert_eq!(decided(&[900, 100, 101], 3), Some((101, Support::Majority)));
+        assert_eq!(decided(&[1, 100, 101], 3), Some((100, Support::Majority)));
+        assert_eq!(decided(&[900, 100], 3), Some((100, Support::Disputed)));
+        assert_eq!(decided(&[900, 900, 100, 100], 5), Some((100, Support::Disputed)));
+        assert_eq!(decided(&[900], 3), None);
     }
 
     #[test]
     fn a_clock_without_witnesses_is_not_a_majority() {
-        assert_eq!(decided(&[900], 1, 3), Some((900, Support::OldPeers)));
-        assert_eq!(decided(&[900], 0, 1), Some((900, Support::Alone)));
-        assert_eq!(decided(&[], 0, 0), None);
+        assert_eq!(decided(&[900], 1), Some((900, Support::Alone)));
+        assert_eq!(decided(&[], 0), None);
     }
 }

@@ -19,8 +19,6 @@ pub(crate) enum Support {
     Majority,
     /// A majority has reached it but disagrees, so it is only a lower bound.
     Disputed,
-    /// Those of a minority, because earlier releases do not report their clocks.
-    OldPeers,
 }
 
 /// The current Unix time according to the voters.
@@ -62,8 +60,6 @@ struct State {
     /// The last time on which a majority agreed.
     agreed: Option<(Time, Instant)>,
     status: ClockStatus,
-    /// The term that this node cannot begin, because no majority confirms the downtime.
-    blocked_term: Option<u64>,
 }
 
 impl Clocks {
@@ -86,21 +82,6 @@ impl Clocks {
     /// The majority's time; `None` if no majority has agreed since this node started.
     pub(crate) fn agreed_time(&self) -> Option<Time> {
         self.state.read().agreed.map(|(time, at)| time + at.elapsed())
-    }
-
-    pub(crate) fn blocked_term(&self) -> Option<u64> {
-        self.state.read().blocked_term
-    }
-
-    pub(crate) fn set_blocked_term(&self, term: Option<u64>) {
-        let before = std::mem::replace(&mut self.state.write().blocked_term, term);
-        if term.is_some() && term != before {
-            tracing::warn!(
-                term,
-                "too few voters report their clocks to confirm the time since the last log entry; \
-                 this node is handing over leadership"
-            );
-        }
     }
 
     /// `None` while too few voters have reported.

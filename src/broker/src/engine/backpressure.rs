@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isthmus_core::{LargeQueue, Ledger};
-use isthmus_model::{Behaviour, Command, IdMap, QueueId, SessionId, Time, Token};
+use isthmus_model::{Command, IdMap, QueueId, SessionId, Time, Token};
 
 use super::leading::Leading;
 use super::{Engine, Role, Wakes};
@@ -201,9 +201,7 @@ impl Engine {
                 is_beyond(leading.uncommitted_bytes(), window, state.is_window_full)
             });
             leading.release_sessions(state.holds_backlogs, wakes);
-            let blocks =
-                self.state_machine.ledger.settings().is_enabled(Behaviour::TransientStorage);
-            leading.block_sessions(blocks && self.pressure.is_memory_low(), wakes);
+            leading.block_sessions(self.pressure.is_memory_low(), wakes);
             let shortage = self.pressure.shortage();
             active = [
                 leading.held_sessions.has_backlog_holds,

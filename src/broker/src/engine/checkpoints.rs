@@ -29,7 +29,8 @@ pub(crate) struct Due {
     pub(crate) applied: u64,
     /// The last entry that is no longer young.
     pub(crate) old_upto: u64,
-    /// Whether all that is applied is committed, and the ledger is usable.
+    /// Whether all that is applied is committed, and the ledger is usable. Data that awaits its upgrade
+    /// is not, so that it stays readable for its own release.
     pub(crate) is_committed: bool,
 }
 
@@ -54,7 +55,9 @@ impl Engine {
             is_disk_short: self.pressure.has_disk_alarm(),
             format: state_machine.ledger.format(),
             applied: state_machine.applied,
-            is_committed: self.committed >= state_machine.applied && !self.is_suspended(),
+            is_committed: self.committed >= state_machine.applied
+                && !self.is_suspended()
+                && !state_machine.awaits_upgrade(),
             old_upto: state_machine
                 .log_positions
                 .index_before(young_bytes)

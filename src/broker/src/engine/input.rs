@@ -109,6 +109,8 @@ pub struct Election {
     pub(crate) term: u64,
     pub(crate) proposer: Proposer<Proposal>,
     pub(crate) lease: Arc<Lease>,
+    /// The newest format that this node and all members that it has heard from read.
+    pub(crate) readable_format: u32,
 }
 
 /// A mailbox, opaque to drivers.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use isthmus_cluster::member::Point;
-use isthmus_core::{Fact, Formats, Ledger, LogEntry, LogPosition, Members};
+use isthmus_core::{FORMAT_6, Fact, Formats, Ledger, LogEntry, LogPosition, Members};
 use isthmus_storage::Extent;
 use tokio::sync::watch;
 
@@ -66,7 +66,7 @@ impl StateMachine {
         formats.send_replace(ledger.formats().clone());
         StateMachine {
             formats_told: ledger.formats().clone(),
-            started_empty: ledger.term() == 0 || ledger.settings().is_initialising(),
+            started_empty: ledger.term() == 0,
             formats,
             settings_told: ledger.settings().version(),
             checkpointed_at_bytes: log_positions.bytes().saturating_sub(log_bytes),
@@ -76,6 +76,11 @@ impl StateMachine {
             log_positions,
             on_settings,
         }
+    }
+
+    /// Whether the data is still in a format before 6, which this release does not write.
+    pub(crate) fn awaits_upgrade(&self) -> bool {
+        !self.started_empty && self.ledger.format() < FORMAT_6
     }
 
     /// Applies the entry at `index`, the next of the log.

@@ -3,8 +3,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use isthmus_core::FORMAT_5;
-use isthmus_model::{CommandError, NOT_YET, Time};
+use isthmus_model::{CommandError, Time};
 use tokio::time::{Instant, sleep};
 
 use super::leading::Leading;
@@ -21,10 +20,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an operator's correction is checked for its commit.
 const COMMIT_POLL: Duration = Duration::from_millis(10);
 
-/// The longest downtime that is believed while old peers cannot confirm it. Believing none would
-/// cost a second election after most restarts.
-const UNWITNESSED_DOWNTIME_MAX: Duration = Duration::from_secs(3600);
-
 /// A clock without peers is believed once it has been ahead for this long.
 const STEP_BELIEVED_AFTER: Duration = Duration::from_secs(60);
 
@@ -33,11 +28,7 @@ pub(crate) async fn keep_time(driver: Weak<dyn Driver>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(driver) = driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(|engine| {
-            engine.check_time(false);
-            // Missing clock reports may have blocked it.
-            engine.begin_term();
-        })));
+        driver.submit(Input::Inspect(Box::new(|engine| engine.check_time(false))));
     }
 }
 
@@ -45,21 +36,6 @@ impl Engine {
     /// The log time of the current turn, in which messages age; `None` unless this node leads.
     pub fn log_time(&self) -> Option<Time> {
         self.serving().map(Leading::log_time)
-    }
-
-    /// Whether a new term could leave log time behind without being able to log that. The next
-    /// leader would then jump ahead, and expire the messages of this term.
-    pub(super) fn is_downtime_unconfirmed(&self, reference: Option<Reference>) -> bool {
-        let ledger = &self.state_machine.ledger;
-        let (time, limit) = match reference {
-            _ if ledger.format() >= FORMAT_5 || ledger.time() == Time(0) => return false,
-            Some(Reference { time, support: Support::OldPeers }) => {
-                (time, UNWITNESSED_DOWNTIME_MAX)
-            }
-            Some(_) => return false,
-            None => (self.clocks.system_time(), CLOCK_TOLERANCE),
-        };
-        time.since(ledger.unix_time()) > self.time_applied_at.elapsed() + limit
     }
 
     /// The clock of a new term. Only here does log time jump, by the time since the last entry.
@@ -75,8 +51,7 @@ impl Engine {
             }
             Some(Reference { time, support }) if !calendar.is_unconfirmed => match support {
                 Support::Alone | Support::Majority => gap(time),
-                Support::OldPeers if gap(time) > observed + UNWITNESSED_DOWNTIME_MAX => observed,
-                Support::OldPeers | Support::Disputed => gap(time).max(observed),
+                Support::Disputed => gap(time).max(observed),
             },
             _ => observed,
         };
@@ -89,10 +64,9 @@ impl Engine {
             return self.clocks.set_log_offset(None);
         };
         let reference = self.clocks.reference();
-        let can_log = self.state_machine.ledger.format() >= FORMAT_5;
         let dispatcher = &mut leading.dispatcher;
         dispatcher.set_clock(leading.clock.now());
-        if can_log && let Some(Reference { time, support }) = reference {
+        if let Some(Reference { time, support }) = reference {
             let is_unconfirmed = dispatcher.calendar().is_unconfirmed;
             let lag = time.since(dispatcher.unix_time());
             self.lagging_since =
@@ -105,7 +79,7 @@ impl Engine {
                 Support::Majority | Support::Disputed => CLOCK_TOLERANCE,
                 Support::Alone if has_lasted => CLOCK_TOLERANCE,
                 // A step of one clock may be the error.
-                Support::Alone | Support::OldPeers => Duration::MAX,
+                Support::Alone => Duration::MAX,
             };
             if lag > lag_max {
                 tracing::info!(?lag, "log time was behind the clock; timestamps are corrected");
@@ -115,7 +89,7 @@ impl Engine {
         let (now, agreed) = (dispatcher.unix_time(), reference.filter(Reference::is_agreed));
         let offset = agreed.map(|agreed| offset_ms(now, agreed.time));
         // A confirmed time stays so while reports are missing: it follows the monotonic clock.
-        if can_log && (is_new_term || agreed.is_some()) {
+        if is_new_term || agreed.is_some() {
             dispatcher.set_time_unconfirmed(offset.is_none_or(is_skewed));
         }
         leading.clock.slew(now, agreed.map_or(now, |agreed| agreed.time));
@@ -127,10 +101,6 @@ impl Engine {
         let Role::Leading(leading) = &mut self.role else { return Err(CommandError::NotLeader) };
         if leading.outage.is_some() {
             return Err(CommandError::NotLeader);
-        }
-        if self.state_machine.ledger.format() < FORMAT_5 {
-            let message = format!("log time cannot be corrected yet: {NOT_YET}");
-            return Err(CommandError::FeatureNeedsUpgrade(message));
         }
         let Some(reference) = self.clocks.reference().filter(Reference::is_agreed) else {
             let message = "no majority of the voters' clocks agrees; synchronise them first";
@@ -158,7 +128,7 @@ impl Broker {
     /// Returns the offset that was removed, in milliseconds, once that is committed.
     ///
     /// # Errors
-    /// If this node does not lead, no majority of the clocks agrees, or a member is not upgraded.
+    /// If this node does not lead, or no majority of the clocks agrees.
     pub async fn correct_time(&self) -> Result<i64, CommandError> {
         let proposed = self.look(|engine| Some((engine.correct_time(), engine.ledger().term())));
         let (result, term) = proposed.await.ok_or(CommandError::NotLeader)?;

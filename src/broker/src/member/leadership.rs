@@ -54,7 +54,8 @@ pub(super) async fn lead(
         // Nobody listens any more where the term has ended meanwhile.
         let proposer = member.proposer(move || tell.send(()).unwrap_or_default());
         let lease = Arc::clone(member.lease());
-        engine.submit(Input::Lead(Election { term, proposer, lease }));
+        let readable_format = crate::formats::readable(&member);
+        engine.submit(Input::Lead(Election { term, proposer, lease, readable_format }));
         drop(engine);
         tracing::info!(term, "this node was elected");
         let why =

@@ -207,7 +207,7 @@ impl Repair {
     async fn fetch_from(&self, peer: &MemberAddress) -> io::Result<()> {
         let health = self.member.health();
         if health.is_reachable(peer.id) && health.of(peer.id).is_none() {
-            return Err(io::Error::other("it is starting, or must be upgraded to send repairs"));
+            return Err(io::Error::other("it is starting"));
         }
         let stage: Stage<'_> = Box::new(|at, incoming| Box::pin(self.stage(peer, at, incoming)));
         self.member.fetch_snapshot(peer, stage).await?().await

@@ -37,14 +37,9 @@ fn is_responsive(peer: &PeerStatus, status: &ClusterStatus) -> bool {
     peer.silent.zip(latest).is_some_and(|(own, latest)| own <= latest + SILENT_SPREAD)
 }
 
-/// The fitness of any member. An earlier release reports nothing, and may share this node's
-/// problem, so it does not count as healthy.
+/// The fitness of any member.
 pub(super) fn fitness(member: &Member, id: MemberId) -> Fitness {
-    match member.condition_of(id) {
-        Some(condition) => condition.fitness(),
-        None if member.runs_earlier_release(id) => Fitness::Degraded,
-        None => Fitness::Failed,
-    }
+    member.condition_of(id).map_or(Fitness::Failed, |condition| condition.fitness())
 }
 
 /// Whether a leader can still commit the entries of a handover. A full disk has its reserve for that.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::readiness::Readiness;
 use super::succession::{
-    best, can_hand_over, fitness, is_heard, is_in_sync, is_near, other_voters, others_can_elect,
+    best, can_hand_over, fitness, is_in_sync, is_near, other_voters, others_can_elect,
     others_have_majority,
 };
 use crate::barrier::Barrier;
@@ -81,10 +81,6 @@ pub(super) async fn supervise(
         own.has_wrong_clock &= skew.is_some_and(|skew| skew > HARMLESS_SKEW);
         if let Some((successor, problem)) = supervisor.successor(&status, &own) {
             supervisor.step_down(status.term, successor, problem).await;
-        } else if clocks.blocked_term() == Some(status.term)
-            && let Some(successor) = supervisor.old_successor(&status)
-        {
-            supervisor.transfer(successor).await;
         }
     }
 }
@@ -147,17 +143,6 @@ impl Supervisor {
         let is_certain = self.confirmations >= CONFIRMATIONS || own.is_damaged;
         let is_due = is_certain && is_near(successor, status.committed);
         is_due.then_some((successor.peer.id, problem))
-    }
-
-    /// An up-to-date voter that reports no clock, and so sets log time by its own (ADR 37).
-    fn old_successor(&self, status: &ClusterStatus) -> Option<MemberId> {
-        let member = &self.member;
-        let candidates = other_voters(status).filter(|peer| {
-            member.condition_of(peer.peer.id).is_none()
-                && is_heard(peer)
-                && peer.matched >= Some(status.last)
-        });
-        best(member, status, candidates).filter(|_| member.lease().holds()).map(|one| one.peer.id)
     }
 
     async fn step_down(&mut self, term: u64, successor: MemberId, problem: Problem) {

@@ -138,7 +138,7 @@ fn page_out(storage: &SharedStorage, ledger: &mut Ledger, number: u64, upto: u64
         from = next;
         writer.append(gathered.write(Encodings(&[]), |_| None).unwrap().unwrap()).unwrap();
     }
-    let (file, placed) = writer.finish(LAST, ledger.format()).unwrap();
+    let (file, placed) = writer.finish(LAST).unwrap();
     assert!(placed.len() > 1, "pages of one file");
     for (page, written) in placed {
         ledger.page_out(&page, &written);

@@ -34,12 +34,6 @@ impl Member {
         }
     }
 
-    /// Whether `member` responds, and runs an earlier release.
-    pub fn runs_earlier_release(&self, member: MemberId) -> bool {
-        self.health().is_reachable(member)
-            && self.directory.format_of(member).is_some_and(|format| format < self.newest_format)
-    }
-
     /// The last entry that was passed to the state machine.
     pub fn applied(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index + 1)

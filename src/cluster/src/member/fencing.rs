@@ -17,9 +17,6 @@ use super::{ChangeError, Member, MemberId};
 use crate::peer::Succession;
 use crate::raft::{Drain, MemberNode, Membership, drain_of};
 
-/// The first log format whose readers all decode [`Drain::Fenced`].
-const FENCE_FORMAT: u16 = 5;
-
 /// How long an unreachable replica may delay the service after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -101,7 +98,7 @@ impl Member {
     /// Makes the fence independent of further contact with the successor.
     pub(super) async fn store_fence(&self, members: &Membership) -> Result<(), ChangeError> {
         let Some(id) = successor_in(members, &self.directory.succession()) else { return Ok(()) };
-        if drain_of(members) == Drain::Fenced || self.directory.format() < FENCE_FORMAT {
+        if drain_of(members) == Drain::Fenced {
             return Ok(());
         }
         self.change(|members| {

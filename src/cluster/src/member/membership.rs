@@ -272,6 +272,11 @@ impl Member {
         self.newest_format
     }
 
+    /// The log format that peers must read.
+    pub fn format(&self) -> u16 {
+        self.directory.format()
+    }
+
     /// Notes the format of the log. From now on members that do not read it are refused.
     pub fn set_format(&self, format: u16) {
         self.directory.set_format(format);

@@ -8,9 +8,6 @@ use super::changes::replaced_by;
 use super::{ChangeError, Member, MemberAddress, MemberId, Role};
 use crate::raft::{Drain, MemberNode, drain_of};
 
-/// The first log format whose readers all decode a membership with replicas.
-const REPLICA_FORMAT: u16 = 4;
-
 impl Member {
     /// Checks that `id` may join as a replica, or as a voter. A node number keeps its role, so that
     /// a mistake in a configuration neither replaces a voter nor gives a distant node a vote.
@@ -31,10 +28,6 @@ impl Member {
             (true, false) => format!(
                 "node {node} is a replica of this cluster: set cluster.role to \"replica\", or \
                  first run `isthmus cluster remove {node}`"
-            ),
-            (false, true) if self.directory.format() < REPLICA_FORMAT => format!(
-                "a replica needs data format {REPLICA_FORMAT}: upgrade all nodes first; `isthmus \
-                 cluster status` shows which are missing"
             ),
             (false, true) if status.drain != Drain::Off => return Err(drained()),
             (false, _) => return Ok(()),

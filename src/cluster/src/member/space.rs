@@ -21,7 +21,7 @@ pub struct ClusterSpace {
 }
 
 impl Member {
-    /// Evaluates the other members' reports. One of an earlier release counts as having space.
+    /// Evaluates the other members' reports. One without a report counts as having space.
     pub fn cluster_space(&self) -> ClusterSpace {
         if self.role_state.borrow().role != Role::Leader {
             return ClusterSpace::default();

@@ -80,14 +80,14 @@ pub struct ClientStream {
     /// Its bytes. A shutdown closes only the sending direction, as with a socket: the other end
     /// reads to the end and may continue to send.
     pub io: BoxedStream,
-    /// `None` if the client has its own connection, because a node runs a release without tunnels.
-    pub tunnel: Option<StreamStatus>,
+    /// Whether the other end has closed it, even if that has not been read yet.
+    pub tunnel: StreamStatus,
 }
 
 /// Announces a client and waits until it is accepted.
 pub(super) async fn open(
     mut conn: Conn,
-    tunnel: Option<StreamStatus>,
+    tunnel: StreamStatus,
     header: &ClientHeader,
 ) -> io::Result<ClientStream> {
     let header = header.encode();
@@ -104,9 +104,6 @@ pub(super) async fn open(
 
 /// Serves the clients that a peer forwards on `conn`.
 pub(super) async fn serve(conn: Conn, agreed: Agreed, shared: Arc<Shared>) -> io::Result<()> {
-    if agreed.protocol < tunnel::PROTOCOL {
-        return accept(conn, None, agreed.peer, shared).await;
-    }
     let directory = &shared.local.directory;
     let buffers = Arc::clone(&directory.forwarding().buffers);
     let mut clients = JoinSet::new();
@@ -114,7 +111,7 @@ pub(super) async fn serve(conn: Conn, agreed: Agreed, shared: Arc<Shared>) -> io
         // The member may have been replaced since its handshake.
         directory.check(&agreed.peer, agreed.purpose).map_err(io::Error::other)?;
         while clients.try_join_next().is_some() {}
-        let status = Some(stream.status());
+        let status = stream.status();
         let conn = Conn::new(Box::new(stream));
         isthmus_tasks::reported(
             "forwarded-client",
@@ -129,7 +126,7 @@ pub(super) async fn serve(conn: Conn, agreed: Agreed, shared: Arc<Shared>) -> io
 /// Passes a client to the embedder, if it accepts it.
 async fn accept(
     mut conn: Conn,
-    tunnel: Option<StreamStatus>,
+    tunnel: StreamStatus,
     peer: Identity,
     shared: Arc<Shared>,
 ) -> io::Result<()> {
@@ -137,7 +134,7 @@ async fn accept(
     let request = frame.request;
     let header = expect(frame, Kind::ClientHeader)?;
     let header = ClientHeader::decode(header).map_err(io::Error::from)?;
-    if let Err(reason) = shared.handler.admit(peer, &header, tunnel.is_none()) {
+    if let Err(reason) = shared.handler.admit(peer, &header) {
         conn.fail(request, &reason).await;
         return Ok(());
     }

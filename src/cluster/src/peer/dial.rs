@@ -127,7 +127,7 @@ impl Dialer {
             let security = &self.local.security;
             let secondary = security.secondary_token.as_ref();
             match self.connect_with(address, purpose, target, security.token.as_ref()).await {
-                // The peer may have only one token, as in earlier releases.
+                // The peer may have only the other token.
                 Err(PeerError::RefusedByPeer(refusal))
                     if refusal.code == RefusalCode::Token && secondary.is_some() => {}
                 result => return result,

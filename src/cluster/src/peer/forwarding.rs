@@ -1,5 +1,4 @@
-//! Chooses the connection on which a client is forwarded: a tunnel, or a connection of its own if
-//! the leader runs a release without tunnels.
+//! Chooses the tunnel in which a client is forwarded.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::client::{self, ClientHeader, ClientStream};
 use super::conn::Conn;
 use super::dial::late;
-use super::tunnel::{self, Buffers, STREAMS_MAX, Tunnel, TunnelStream};
+use super::tunnel::{Buffers, STREAMS_MAX, Tunnel, TunnelStream};
 use super::{Dialer, MemberId, Purpose};
 
 /// Far below the leader's limit of pending handshakes, which consensus needs too.
@@ -119,24 +118,21 @@ impl Pool {
         }
     }
 
-    /// Adds a tunnel, or returns the connection if the leader supports none.
-    async fn dial(&self, dialer: &Dialer, address: &str) -> io::Result<Option<Conn>> {
+    /// Adds a tunnel.
+    async fn dial(&self, dialer: &Dialer, address: &str) -> io::Result<()> {
         if let Some((at, kind, text)) = &*self.failure.lock()
             && at.elapsed() < BACKOFF
         {
             return Err(io::Error::new(*kind, text.clone()));
         }
         let connected = dialer.connect(address, Purpose::Client, self.leader).await;
-        let (conn, agreed) = connected.inspect_err(|error| {
+        let (conn, _) = connected.inspect_err(|error| {
             *self.failure.lock() = Some((Instant::now(), error.kind(), error.to_string()));
         })?;
-        if agreed.protocol < tunnel::PROTOCOL {
-            return Ok(Some(conn));
-        }
         let buffers = Arc::clone(&dialer.local().directory.forwarding().buffers);
         let tunnel = Tunnel::start(conn.into_stream(), buffers).await?;
         self.tunnels.lock().push(tunnel);
-        Ok(None)
+        Ok(())
     }
 }
 
@@ -159,17 +155,15 @@ impl Dialer {
                 let _permit = pool.dials.acquire().await.map_err(io::Error::other)?;
                 // Another client may have added a tunnel meanwhile.
                 opening = pool.open();
-                if opening.is_none()
-                    && let Some(conn) = Box::pin(pool.dial(self, address)).await?
-                {
-                    return client::open(conn, None, header).await;
+                if opening.is_none() {
+                    Box::pin(pool.dial(self, address)).await?;
                 }
             }
             let opening = opening.or_else(|| pool.open()).ok_or(io::ErrorKind::ConnectionReset)?;
             pool.spread(self, address);
             let stream = opening.await?;
             let status = stream.status();
-            client::open(Conn::new(Box::new(stream)), Some(status), header).await
+            client::open(Conn::new(Box::new(stream)), status, header).await
         };
         let forwarded = timeout(self.local().options.dial, forward).await;
         forwarded.unwrap_or_else(|_| Err(late("the response to a client's connection")))

@@ -74,8 +74,6 @@ impl From<PeerError> for io::Error {
 pub(super) struct Agreed {
     pub(super) peer: Identity,
     pub(super) purpose: Purpose,
-    /// The protocol version of the connection.
-    pub(super) protocol: u16,
 }
 
 fn refused<T>(code: RefusalCode, reason: impl Into<String>) -> Result<T, PeerError> {
@@ -208,7 +206,7 @@ pub(super) async fn dial(
             _ => {
                 local.directory.note_format(peer.member, challenge.log_format);
                 handle_report(local, purpose, &peer, challenge.acks);
-                Ok(Agreed { peer, purpose, protocol: challenge.protocol })
+                Ok(Agreed { peer, purpose })
             }
         },
         (Message::Refused(refusal), _) => Err(PeerError::RefusedByPeer(refusal)),
@@ -293,7 +291,7 @@ async fn try_accept(local: &Local, stream: &mut BoxedStream) -> Result<Agreed, P
     handle_report(local, hello.purpose, &hello.identity, hello.acks);
     let proof = prove(proven, ACCEPTOR, &hello_bytes, &challenge);
     send(stream, &Message::Welcome(proof)).await?;
-    Ok(Agreed { peer: hello.identity, purpose: hello.purpose, protocol })
+    Ok(Agreed { peer: hello.identity, purpose: hello.purpose })
 }
 
 fn choose(own: &super::Versions, hello: &Hello) -> Result<(u16, u16), PeerError> {
@@ -304,7 +302,7 @@ fn choose(own: &super::Versions, hello: &Hello) -> Result<(u16, u16), PeerError>
         let older = if theirs.end() < own.start() { "the caller's node" } else { "this node" };
         format!(
             "no common {what}: this node supports {} to {}, the caller {} to {}; upgrade Isthmus on \
-             {older}, one release at a time",
+             {older}. Nodes before 0.5 are upgraded to 0.5 first, or all at once",
             own.start(),
             own.end(),
             theirs.start(),

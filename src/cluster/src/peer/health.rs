@@ -1,7 +1,7 @@
 //! Health reports, which members request from each other outside of consensus.
 //!
 //! A report is built from memory, so a node with a hanging disk still sends it. It travels as JSON
-//! in a control request, which earlier releases refuse: they have no report.
+//! in a control request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,9 +22,6 @@ pub(super) const REQUEST: &[u8] = br#""health""#;
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The first version of the peer protocol with node reports.
-const NODE_REPORT_PROTOCOL: u16 = 3;
 
 /// Node reports are larger than conditions, and change slowly.
 const NODE_REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -112,7 +109,7 @@ impl Health {
         change(&mut self.own.lock());
     }
 
-    /// The report of `member`; `None` if it is unreachable, is starting, or runs an earlier release.
+    /// The report of `member`; `None` if it is unreachable or is starting.
     pub fn of(&self, member: MemberId) -> Option<PeerHealth> {
         self.peers.lock().get(&member).cloned().flatten()
     }
@@ -193,7 +190,7 @@ impl Dialer {
         interval: Duration,
     ) -> io::Result<()> {
         let connecting = self.connect(address, Purpose::Control, member);
-        let (mut conn, agreed) = timeout(TIMEOUT, connecting).await??;
+        let (mut conn, _) = timeout(TIMEOUT, connecting).await??;
         timeout(TIMEOUT, self.exchange_addresses(&mut conn, member)).await??;
         let known = self.local().directory.health();
         known.clear_probe_errors(member);
@@ -209,7 +206,7 @@ impl Dialer {
                 received: Instant::now(),
             });
             known.peers.lock().insert(member, health);
-            if agreed.protocol >= NODE_REPORT_PROTOCOL && sent >= node_report_due {
+            if sent >= node_report_due {
                 node_report_due = sent + NODE_REPORT_INTERVAL;
                 if let Some(report) =
                     timeout(TIMEOUT, Request::NodeReport.send(&mut conn)).await??

@@ -126,7 +126,7 @@ struct Known {
     newest: BTreeMap<u16, MemberId>,
     /// The newest log format that this node and the member both read, as of the last handshake.
     formats: BTreeMap<MemberId, u16>,
-    /// The format of the log, if it is known: peers that do not read it are refused.
+    /// Peers that do not read this format are refused.
     format: u16,
     /// When this node last answered an append of a leader.
     led_at: Option<Instant>,
@@ -211,12 +211,13 @@ impl Directory {
         self.0.lock().newest.get(&node).copied().unwrap_or_default()
     }
 
-    /// Notes the format of the log. From now on peers that do not read it are refused.
+    /// Refuses peers that do not read `format`, from now on.
     pub fn set_format(&self, format: u16) {
-        self.0.lock().format = format;
+        let mut known = self.0.lock();
+        known.format = known.format.max(format);
     }
 
-    /// The format of the log; 0 if it is not known yet.
+    /// The format that peers must read; 0 if it is not known yet.
     pub(crate) fn format(&self) -> u16 {
         self.0.lock().format
     }

@@ -8,8 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Dialer, MemberId, Purpose, conn::Conn, frame::Kind};
 
-/// A control request that is larger than a jumbo frame. The receiver echoes it. An earlier release
-/// refuses it, which also shows that it has arrived.
+/// A control request that is larger than a jumbo frame. The receiver echoes it.
 pub(super) static REQUEST: [u8; 10 << 10] = [b' '; 10 << 10];
 
 const INTERVAL: Duration = Duration::from_secs(2);

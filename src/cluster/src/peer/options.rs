@@ -18,7 +18,7 @@ pub struct Versions {
 impl Default for Versions {
     fn default() -> Self {
         // The format number is small, so the cast is exact.
-        Self { protocol: 1..=3, log_format: 1..=isthmus_storage::FORMAT_VERSION as u16 }
+        Self { protocol: 3..=3, log_format: 6..=isthmus_storage::FORMAT_VERSION as u16 }
     }
 }
 

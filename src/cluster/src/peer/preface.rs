@@ -280,7 +280,7 @@ pub(super) mod tests {
         ]
     }
 
-    /// The message as an earlier release sends it, without an ack report.
+    /// The message without an ack report.
     fn without_acks(message: &Message) -> Option<Message> {
         let acks = AckReport::default();
         match message.clone() {

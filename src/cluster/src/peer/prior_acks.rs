@@ -77,7 +77,7 @@ impl AckReport {
         }
     }
 
-    /// Decodes a report; an empty one if the message ends here, as in earlier releases.
+    /// Decodes a report. It may be missing, so that a node with protocol version 1 is told to upgrade.
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         if reader.is_at_end() {
             return Ok(Self::default());

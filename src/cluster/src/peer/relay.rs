@@ -1,6 +1,6 @@
 //! Copies a forwarded client's bytes between its socket and the leader.
 
-use std::future::{poll_fn, ready};
+use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
@@ -29,14 +29,14 @@ type Writer<'a> = dyn AsyncWrite + Send + Unpin + 'a;
 /// Copies in both directions until both ends have closed. Once the leader has closed, the client
 /// has a few seconds to do so as well. That close is not read while the client is stalled, so
 /// `is_served` is asked instead.
-pub async fn relay<F: Future<Output = bool>>(
+pub async fn relay(
     client: &mut dyn PeerStream,
     leader: &mut dyn PeerStream,
-    is_served: impl Fn() -> F,
+    is_served: impl Fn() -> bool,
 ) {
     let (mut from_client, mut to_client) = split(client);
     let (mut from_leader, mut to_leader) = split(leader);
-    let mut up = pin!(copy(&mut from_client, &mut to_leader, || ready(true)));
+    let mut up = pin!(copy(&mut from_client, &mut to_leader, || true));
     let mut down = pin!(copy(&mut from_leader, &mut to_client, is_served));
     tokio::select! {
         // In this order, so that a simulation replays.
@@ -51,10 +51,10 @@ pub async fn relay<F: Future<Output = bool>>(
 }
 
 /// Copies one direction, and then shuts it down.
-async fn copy<F: Future<Output = bool>>(
+async fn copy(
     from: &mut Reader<'_>,
     to: &mut Writer<'_>,
-    keeps_waiting: impl Fn() -> F,
+    keeps_waiting: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut size = PIECE;
     loop {
@@ -67,8 +67,7 @@ async fn copy<F: Future<Output = bool>>(
         loop {
             match timeout(STALL_CHECK, &mut finishing).await {
                 Ok(finished) => break finished?,
-                // Boxed, so that idle clients reserve no memory for it.
-                Err(_) if Box::pin(keeps_waiting()).await => {}
+                Err(_) if keeps_waiting() => {}
                 Err(elapsed) => return Err(elapsed.into()),
             }
         }
@@ -123,7 +122,7 @@ mod tests {
         let (client, mut near_client) = duplex(64);
         let (mut leader, mut near_leader) = duplex(64);
         let passing = tokio::spawn(async move {
-            relay(&mut near_client, &mut near_leader, || async move { is_served }).await;
+            relay(&mut near_client, &mut near_leader, || is_served).await;
         });
         // The leader closes after this, which cannot be noticed yet.
         tokio::spawn(async move { leader.write_all(&[7; 3 * PIECE]).await });
@@ -147,7 +146,7 @@ mod tests {
         let (mut client, mut near_client) = duplex(64);
         let (leader, mut near_leader) = duplex(64);
         let passing = tokio::spawn(async move {
-            relay(&mut near_client, &mut near_leader, || async { true }).await;
+            relay(&mut near_client, &mut near_leader, || true).await;
         });
         let (_from, mut to) = split(leader);
         to.write_all(&[7; 100]).await.expect("there is room");

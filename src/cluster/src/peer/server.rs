@@ -51,12 +51,11 @@ pub trait Handler: Send + Sync + 'static {
     /// configured.
     fn control(&self, peer: Identity, request: Bytes) -> BoxFuture<'_, Bytes>;
 
-    /// Decides whether to accept a client that `peer` forwards. Unless it is in a tunnel, it
-    /// `has_socket` of its own.
+    /// Decides whether to accept a client that `peer` forwards.
     ///
     /// # Errors
     /// The reason for a refusal, which is sent to the peer.
-    fn admit(&self, peer: Identity, header: &ClientHeader, has_socket: bool) -> Result<(), String>;
+    fn admit(&self, peer: Identity, header: &ClientHeader) -> Result<(), String>;
 
     /// Serves an accepted client. The connection ends when `stream` is dropped.
     fn client(

@@ -29,8 +29,6 @@ use crate::raft::{Chunk, Chunks, Incoming, Install, RaftTypes, SnapshotData, Vot
 /// The metadata of a snapshot: the last entry that it includes, and the last membership.
 pub type SnapshotMeta = SnapshotMetaOf<RaftTypes>;
 
-/// The protocol version from which the receiver sends an inventory.
-const INVENTORY_PROTOCOL: u16 = 2;
 /// How many received pieces may wait to be stored.
 const CHUNKS_AHEAD: usize = 4;
 /// How often a busy receiver sends a keepalive.
@@ -75,15 +73,11 @@ pub(super) async fn send(
         return Err(io::Error::other("cannot send a received snapshot"));
     };
     let (dialer, member) = (peer.dialer(), peer.member());
-    let (mut conn, agreed) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
+    let (mut conn, _) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
     conn.out.frame(Kind::SnapshotBegin, 1, rpc::put_snapshot(vote, &snapshot.meta));
     // A slow link may still be delivering what has left this node.
     let silence = if peer.is_replica() { time_limit } else { time_limit.min(SILENCE_MAX) };
-    let mut inventory = Bytes::new();
-    if agreed.protocol >= INVENTORY_PROTOCOL {
-        let frame = next(&mut conn, silence).await?;
-        inventory = expect(frame, Kind::SnapshotInventory)?;
-    }
+    let inventory = expect(next(&mut conn, silence).await?, Kind::SnapshotInventory)?;
     let sent = send_chunks(&mut conn, outgoing(inventory), time_limit, silence).await;
     if let Err(Ended::Source(error)) = &sent {
         let reason = error.to_string();
@@ -190,7 +184,6 @@ pub(super) async fn receive(
         rpc::snapshot(expect(begin, Kind::SnapshotBegin)?).map_err(io::Error::from)?;
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
     let (inventory, listed) = oneshot::channel();
-    let listed = (agreed.protocol >= INVENTORY_PROTOCOL).then_some(listed);
     let staging = handler.stage_snapshot(meta.clone(), Incoming { inventory, chunks });
     let ended = receiving.begin(vote.leader_id.term);
     let staged = match stage(&mut conn, request, listed, sender, staging, ended).await {
@@ -222,17 +215,15 @@ pub(super) async fn receive(
 async fn stage(
     conn: &mut Conn,
     request: u64,
-    inventory: Option<oneshot::Receiver<Bytes>>,
+    inventory: oneshot::Receiver<Bytes>,
     sender: mpsc::Sender<io::Result<Chunk>>,
     staging: impl Future<Output = io::Result<Install>>,
     ended: oneshot::Receiver<()>,
 ) -> io::Result<Install> {
     tokio::pin!(staging);
     let handing = async {
-        if let Some(inventory) = inventory {
-            let inventory = busy(conn, request, inventory).await?.unwrap_or_default();
-            conn.out.frame(Kind::SnapshotInventory, request, inventory);
-        }
+        let inventory = busy(conn, request, inventory).await?.unwrap_or_default();
+        conn.out.frame(Kind::SnapshotInventory, request, inventory);
         hand_over(conn, request, &sender).await
     };
     let handed = tokio::select! {

@@ -23,9 +23,6 @@ pub(super) use self::stream::TunnelStream;
 use self::stream::{Chunk, Side, TunnelState};
 use super::dial::{BoxedStream, late};
 
-/// The first version of the peer protocol with tunnels.
-pub(super) const PROTOCOL: u16 = 3;
-
 /// The largest window that HTTP/2 allows.
 const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 

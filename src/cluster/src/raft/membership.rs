@@ -7,7 +7,7 @@
 //! u32  nodes, voters and learners
 //!        u64 node id, u32 length of the address, the address in UTF-8
 //!        in version 2, u8 role: 0 not a replica; a replica, with a drain that is
-//!        1 off, 2 requested, 3 complete, 4 fenced (from data format 5)
+//!        1 off, 2 requested, 3 complete, 4 fenced
 //! ```
 //!
 //! All numbers are little-endian. This version refuses other versions: a partly understood

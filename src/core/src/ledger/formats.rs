@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use isthmus_model::IdSalt;
+use isthmus_model::{CommandError, IdSalt, NOT_YET};
 
-use super::{Ledger, behaviours};
+use super::Ledger;
 use crate::Fact;
 
 /// The format that the log has before it says otherwise.
@@ -28,11 +28,11 @@ pub const FORMAT_4: u32 = 4;
 /// The format of release 0.4.0.
 pub const FORMAT_5: u32 = 5;
 
-/// The format of release 0.5.0.
+/// The format of release 0.5, and the oldest in which a term begins.
 pub const FORMAT_6: u32 = 6;
 
-/// The newest format that this release reads and writes.
-pub const FORMAT_NEWEST: u32 = FORMAT_6;
+/// The format of this release.
+pub const FORMAT_NEWEST: u32 = 7;
 
 /// The format of the log, and what is known of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,9 +107,25 @@ impl Formats {
 }
 
 impl Ledger {
-    /// The format of the log. What came with format 3 may be written where this is at least 3.
+    /// The format of the log.
     pub fn format(&self) -> u32 {
         self.formats.in_use()
+    }
+
+    /// The oldest format whose releases can read a checkpoint that this release writes of it.
+    pub fn checkpoint_format(&self) -> u32 {
+        self.format().max(FORMAT_6)
+    }
+
+    /// The check for everything that format 7 adds. `what` names the feature in the error.
+    ///
+    /// # Errors
+    /// While the log is in format 6, because a member with release 0.5 could not read it.
+    pub fn check_format(&self, what: &str) -> Result<(), CommandError> {
+        if self.format() >= FORMAT_NEWEST {
+            return Ok(());
+        }
+        Err(CommandError::FeatureNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
     }
 
     /// The format of the log, and what is known of the members.
@@ -156,26 +172,21 @@ impl Ledger {
             .collect()
     }
 
-    /// The facts of the entry that begins a term. A single node also switches to the newest format.
-    pub fn term_facts(&self, term: u64, salt: IdSalt, is_single: bool) -> Vec<Fact> {
-        let is_new = self.term == 0 && self.topology.vhosts().is_empty();
-        let mut facts = vec![Fact::Term(term)];
-        facts.extend(self.newest_format().filter(|_| is_single));
-        let format = if is_single { FORMAT_NEWEST } else { self.format() };
-        if format >= FORMAT_4 {
-            facts.extend(salt_and_flags(format, salt, is_new || self.settings.is_initialising()));
-        } else if is_new {
-            facts.push(behaviours::mark_as_new());
-        }
-        facts
+    /// The facts that begin a term in `format`, which the log switches to if its own is older.
+    pub fn term_facts(&self, term: u64, salt: IdSalt, format: u32) -> Vec<Fact> {
+        [Some(Fact::Term(term)), self.switch_to(format), Some(Fact::Salt(salt))]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
-    /// What [`Ledger::term_facts`] had to leave out, if format 4 has begun during the term.
-    pub(crate) fn deferred_term_facts(&self, salt: IdSalt) -> Vec<Fact> {
-        if self.format() < FORMAT_4 || self.salt != IdSalt::NONE {
-            return Vec::new();
-        }
-        salt_and_flags(self.format(), salt, self.settings.is_initialising())
+    /// The fact that switches the log to `format` without asking the members, if its own is older.
+    pub fn switch_to(&self, format: u32) -> Option<Fact> {
+        (self.format() < format).then_some(Fact::Format { format, members_since: None })
+    }
+
+    pub(crate) fn deferred_term_facts(&self, _: IdSalt) -> Vec<Fact> {
+        Vec::new()
     }
 
     /// What lets the log of a node that is alone go over to the newest format, if it is not there.
@@ -192,14 +203,6 @@ impl Ledger {
         }
         self.formats.read_by(member)
     }
-}
-
-fn salt_and_flags(format: u32, salt: IdSalt, is_new: bool) -> Vec<Fact> {
-    let mut facts = vec![Fact::Salt(salt)];
-    if is_new {
-        facts.extend(behaviours::enable_all(format));
-    }
-    facts
 }
 
 #[cfg(test)]
@@ -235,62 +238,73 @@ mod tests {
     fn cluster() -> Ledger {
         let mut ledger = Ledger::new();
         apply(&mut ledger, vec![members(1)]);
+        let facts = ledger.term_facts(1, IdSalt(1), FORMAT_6);
+        apply(&mut ledger, facts);
         ledger
+    }
+
+    #[test]
+    fn features_of_the_newest_format_wait_for_it() {
+        let mut ledger = cluster();
+        let refused = ledger.check_format("a feature").expect_err("refused").to_string();
+        assert!(refused.contains("a feature") && refused.ends_with(NOT_YET), "{refused}");
+        settle(&mut ledger, &heard(&[(1, Some(7))]));
+        assert_eq!(ledger.check_format("a feature"), Ok(()));
     }
 
     #[test]
     fn a_format_begins_once_every_member_is_known_to_read_it() {
         let mut ledger = cluster();
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, Some(3)), (3, None)]));
-        assert_eq!((ledger.format(), ledger.formats().read_by(2)), (2, 3));
-        assert_eq!(ledger.formats().read_by(3), 2, "nobody has heard of it");
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, None), (3, Some(2))]));
-        assert_eq!(ledger.format(), 2, "it was heard of, and is old");
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, Some(7)), (3, None)]));
+        assert_eq!((ledger.format(), ledger.formats().read_by(2)), (6, 7));
+        assert_eq!(ledger.formats().read_by(3), 6, "nobody has heard of it");
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, None), (3, Some(6))]));
+        assert_eq!(ledger.format(), 6, "it was heard of, and is old");
         // The second is away; the log remembers what it reads.
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, None), (3, Some(3))]));
-        assert_eq!(ledger.format(), 3);
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, None), (3, Some(7))]));
+        assert_eq!(ledger.format(), 7);
         assert_eq!(
             ledger.formats(),
-            &Formats { in_use: 3, is_marked: true, read: BTreeMap::new() }
+            &Formats { in_use: 7, is_marked: true, read: BTreeMap::new() }
         );
     }
 
     #[test]
     fn a_member_that_went_back_holds_the_format_back() {
         let mut ledger = cluster();
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, Some(3)), (3, Some(2))]));
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, Some(2)), (3, Some(3))]));
-        assert_eq!((ledger.format(), ledger.formats().read_by(2)), (2, 2));
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, Some(7)), (3, Some(6))]));
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, Some(6)), (3, Some(7))]));
+        assert_eq!((ledger.format(), ledger.formats().read_by(2)), (6, 6));
     }
 
     #[test]
     fn a_format_does_not_begin_if_the_members_have_changed() {
         let mut ledger = cluster();
-        let all = heard(&[(1, Some(3))]);
+        let all = heard(&[(1, Some(7))]);
         let read = ledger.next_format(&all);
         apply(&mut ledger, read);
         let begins = ledger.next_format(&all);
-        assert_eq!(begins, [Fact::Format { format: 3, members_since: Some(1) }]);
+        assert_eq!(begins, [Fact::Format { format: 7, members_since: Some(1) }]);
         apply(&mut ledger, vec![members(9)]);
         apply(&mut ledger, begins);
-        assert_eq!(ledger.format(), 2);
+        assert_eq!(ledger.format(), 6);
     }
 
     #[test]
     fn a_format_that_has_begun_is_marked_for_older_releases() {
         let mut ledger = cluster();
-        let all = heard(&[(1, Some(3))]);
+        let all = heard(&[(1, Some(7))]);
         for _ in 0..2 {
             let facts = ledger.next_format(&all);
             apply(&mut ledger, facts);
         }
-        assert_eq!((ledger.format(), ledger.formats().is_marked()), (3, false));
+        assert_eq!((ledger.format(), ledger.formats().is_marked()), (7, false));
         let marks = ledger.next_format(&all);
-        assert_eq!(marks, [Fact::Format { format: 3, members_since: None }]);
+        assert_eq!(marks, [Fact::Format { format: 7, members_since: None }]);
         apply(&mut ledger, marks);
         assert!(ledger.formats().is_marked());
         // What was proposed twice changes nothing.
-        apply(&mut ledger, vec![Fact::Format { format: 3, members_since: Some(1) }]);
+        apply(&mut ledger, vec![Fact::Format { format: 7, members_since: Some(1) }]);
         assert!(ledger.formats().is_marked());
         assert_eq!(ledger.next_format(&all), []);
     }
@@ -298,8 +312,8 @@ mod tests {
     #[test]
     fn checkpoints_keep_what_is_known() {
         let mut ledger = cluster();
-        settle(&mut ledger, &heard(&[(1, Some(3)), (2, None)]));
-        for format in [2, 3] {
+        settle(&mut ledger, &heard(&[(1, Some(7)), (2, None)]));
+        for format in [6, 7] {
             let mut read = Ledger::new();
             for entry in ledger.entries_without_log(1 << 20) {
                 let mut payload = Vec::new();
@@ -307,7 +321,7 @@ mod tests {
                 read.apply(&codec::decode(&payload.into()).expect("what was encoded"));
             }
             assert_eq!((read.formats(), read.format()), (ledger.formats(), format));
-            settle(&mut ledger, &heard(&[(1, None), (2, Some(3))]));
+            settle(&mut ledger, &heard(&[(1, None), (2, Some(7))]));
         }
     }
 }

@@ -259,7 +259,7 @@ fn apply(ledger: &mut Ledger, facts: Vec<Fact>) {
 fn messages_keep_their_salt_and_unused_salts_are_forgotten() {
     let (mut ledger, queue) = (second_term(), QueueId(1));
     for term in 3..=100 {
-        let facts = ledger.term_facts(term, IdSalt(term), true);
+        let facts = ledger.term_facts(term, IdSalt(term), FORMAT_NEWEST);
         apply(&mut ledger, facts);
         ledger.apply(&enqueue(term, 1, term));
         if term % 50 != 0 {
@@ -270,26 +270,4 @@ fn messages_keep_their_salt_and_unused_salts_are_forgotten() {
     let salts = [1, 50, 100, 101].map(|sequence| ledger.salt_of(queue, sequence));
     assert_eq!(salts, [IdSalt::NONE, IdSalt(50), IdSalt(100), IdSalt(100)]);
     assert_eq!(ledger.queue(queue).map(|queue| queue.earlier_salts.len()), Some(2));
-}
-
-#[test]
-fn behaviour_flags_are_enabled_only_for_new_data() {
-    let is_enabled =
-        |ledger: &Ledger| from_checkpoint(ledger).settings().is_enabled(Behaviour::JmsDeadLetters);
-    for (mut ledger, is_new) in [(Ledger::new(), true), (second_term(), false)] {
-        let mut single = ledger.clone();
-        apply(&mut single, ledger.term_facts(3, IdSalt(3), true));
-        assert_eq!(is_enabled(&single), is_new);
-
-        // A cluster may change its leader before it reaches the format.
-        for term in [3, 4] {
-            let facts = ledger.term_facts(term, IdSalt(term), false);
-            apply(&mut ledger, facts);
-            assert!(!is_enabled(&ledger) && ledger.deferred_term_facts(IdSalt(term)).is_empty());
-        }
-        apply(&mut ledger, vec![Fact::Format { format: FORMAT_4, members_since: None }]);
-        let facts = ledger.deferred_term_facts(IdSalt(4));
-        apply(&mut ledger, facts);
-        assert_eq!((is_enabled(&ledger), ledger.settings().is_initialising()), (is_new, false));
-    }
 }

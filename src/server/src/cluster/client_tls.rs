@@ -12,12 +12,9 @@ use serde::{Deserialize, Serialize};
 struct Tls {
     version: String,
     cipher: String,
-    #[serde(default)]
     server_name: Option<Box<str>>,
     certificate: Option<Certificate>,
-    /// Replaces `certificate` if a template may apply. A leader that predates templates ignores this
-    /// field, so it cannot log the device in as the user with its name.
-    #[serde(default)]
+    /// Replaces `certificate` if a template may apply.
     device: Option<Certificate>,
 }
 
@@ -28,29 +25,17 @@ struct Certificate {
     dns_names: Vec<String>,
     emails: Vec<String>,
     uris: Vec<String>,
-    // Earlier releases do not send these.
-    #[serde(default)]
     subject_in_ascii: Option<String>,
-    #[serde(default)]
     subject_unescaped: Option<String>,
-    #[serde(default)]
     issuer: String,
-    #[serde(default)]
     issuer_key: String,
-    #[serde(default)]
     serial: String,
     /// The template's user, or empty for a CA without one; `None` if that is not established.
-    #[serde(default)]
     template: Option<String>,
-    #[serde(default)]
     pin: Option<[u8; 32]>,
-    #[serde(default)]
     validity: Option<(i64, i64)>,
-    #[serde(default)]
     expiring_ca: Option<Box<str>>,
-    #[serde(default)]
     chain: Vec<Link>,
-    #[serde(default)]
     verified_with: Option<u64>,
 }
 

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{Role, RoleState};
 use isthmus_broker::cluster::peer::{
-    BoxedStream, ClientHeader, ClientStream, Dialer, MemberId, PeerStream, StreamStatus, relay,
+    BoxedStream, ClientHeader, ClientStream, Dialer, MemberId, PeerStream, relay,
 };
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use tokio::io::AsyncReadExt;
@@ -23,8 +23,7 @@ use crate::config::StandbyClients;
 use crate::login_queue::LoginQueue;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
-/// to, and with the address that the peer advertises to it. The client gets its own task; the
-/// future only waits for its end.
+/// to, and with the address that the peer advertises to it. The client gets its own task.
 pub(crate) type Serve =
     Arc<dyn Fn(&str, String, BoxedStream, Peer, Closing) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -280,8 +279,7 @@ impl Way {
                 Place::There(member, addr) => {
                     match self.dial(listener, advertised, member, &addr, &peer).await {
                         Ok(there) => {
-                            let forward =
-                                Arc::clone(self).forward((member, addr), stream, peer, there);
+                            let forward = Arc::clone(self).forward(member, stream, there);
                             return Taken::Forwarded(Box::pin(forward));
                         }
                         Err(error) => {
@@ -324,15 +322,11 @@ impl Way {
             anonymous_user: peer.anonymous_user.as_deref().map(str::to_owned),
             stomp_dialect: peer.stomp_dialect as u8,
         };
-        let there = tokio::select! {
+        tokio::select! {
             biased;
-            there = Box::pin(self.dialer.client(addr, member, &header)) => there?,
-            () = self.lost(member) => return Err(io::Error::other("contact with it was lost")),
-        };
-        if there.tunnel.is_none() && !crate::descriptors::are_available(listener) {
-            return Err(io::Error::other("this node is out of file descriptors"));
+            there = Box::pin(self.dialer.client(addr, member, &header)) => there,
+            () = self.lost(member) => Err(io::Error::other("contact with it was lost")),
         }
-        Ok(there)
     }
 
     /// Completes when `member` no longer leads, or has been unreachable for too long.
@@ -348,26 +342,14 @@ impl Way {
         }
     }
 
-    /// Whether the leader, at `addr`, still serves a client that was passed to it.
-    async fn is_served(&self, addr: &str, peer: &Peer, tunnel: Option<&StreamStatus>) -> bool {
-        if let Some(status) = tunnel {
-            return !status.has_ended();
-        }
-        let question = Question::Serves { client: peer.address.to_string() };
-        let asked = timeout(TIMEOUT, ask(&self.dialer, addr, &question)).await;
-        // A leader that does not answer is replaced soon, or answers the next time.
-        !matches!(asked, Ok(Ok((_, Answer::Serves(false)))))
-    }
-
     /// Relays bytes in both directions until both ends have closed, or the leader is lost.
     async fn forward(
         self: Arc<Self>,
-        (member, addr): (MemberId, String),
+        member: MemberId,
         mut stream: Stream,
-        peer: Peer,
         mut there: ClientStream,
     ) {
-        let is_served = || self.is_served(&addr, &peer, there.tunnel.as_ref());
+        let is_served = || !there.tunnel.has_ended();
         tokio::select! {
             biased;
             () = self.lost(member) => {}

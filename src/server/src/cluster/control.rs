@@ -10,17 +10,6 @@ use isthmus_api::nodes::NodeStats;
 use isthmus_broker::cluster::peer::{Dialer, Identity};
 use serde::{Deserialize, Serialize};
 
-/// The start of the reason with which a node refuses a question that it does not know.
-pub(super) const MALFORMED: &str = "malformed request";
-
-/// The same in release 6153206.
-const MALFORMED_IN_FORMAT_2: &str = "a question that cannot be read";
-
-/// Whether a refusal says that the other node's release does not know the question.
-pub(super) fn is_unknown_question(reason: &str) -> bool {
-    reason.starts_with(MALFORMED) || reason.starts_with(MALFORMED_IN_FORMAT_2)
-}
-
 /// A request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -34,8 +23,7 @@ pub(super) enum Question {
     },
     /// Add me to the cluster.
     Join(Join),
-    /// Add me as a disaster-recovery replica. It is not a field of [`Question::Join`], because an
-    /// earlier release would ignore that and add a voter.
+    /// Add me as a disaster-recovery replica.
     JoinAsReplica(Join),
     /// Am I still a member? Only the leader knows.
     Belongs {
@@ -43,11 +31,6 @@ pub(super) enum Question {
         cluster: String,
         /// The asking member.
         member: u64,
-    },
-    /// Do you still serve a client that was passed through to you?
-    Serves {
-        /// The client's address.
-        client: String,
     },
     /// I am stopping: close the clients that I forward, each as its protocol requires.
     CloseClients {
@@ -76,8 +59,7 @@ pub(super) struct Join {
     pub(super) addr: String,
     /// Its member id, if it was accepted before.
     pub(super) member: Option<u64>,
-    /// It has neither a master key nor `cluster.join_unencrypted`. Earlier releases do not send it.
-    #[serde(default)]
+    /// It has neither a master key nor `cluster.join_unencrypted`.
     pub(super) lacks_master_key: bool,
 }
 
@@ -98,8 +80,6 @@ pub(super) enum Answer {
     },
     /// To [`Question::Belongs`].
     Belongs(bool),
-    /// To [`Question::Serves`].
-    Serves(bool),
     /// To [`Question::CloseClients`].
     ClosingClients,
     /// To [`Question::Diverged`]: the cluster serves no more clients.
@@ -120,7 +100,6 @@ pub(super) enum Answer {
         /// The address of the node to ask instead.
         leader: Option<String>,
         /// The asking node has the number of a running member, and must not ask again.
-        #[serde(default)]
         is_duplicate: bool,
     },
 }
@@ -134,14 +113,11 @@ pub(super) struct Hello {
     pub(super) has_begun: bool,
     /// The leader's address for peers.
     pub(super) leader: Option<String>,
-    /// The last entry of its log. Earlier releases do not send it.
-    #[serde(default)]
+    /// The last entry of its log; `None` before it has read its data.
     pub(super) last: Option<u64>,
-    /// The term of that entry. Earlier releases do not send it.
-    #[serde(default)]
+    /// The term of that entry.
     pub(super) last_term: Option<u64>,
-    /// Whether it stores new data unencrypted. Earlier releases do not send it.
-    #[serde(default)]
+    /// Whether it stores new data unencrypted.
     pub(super) is_unencrypted: bool,
 }
 

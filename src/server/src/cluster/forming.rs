@@ -21,7 +21,7 @@ use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::control::{Answer, Hello, Join, Question, ask, is_unknown_question};
+use super::control::{Answer, Hello, Join, Question, ask};
 use super::identity::{self, Kind, Known};
 use super::takeover::{Operation, Takeover};
 use crate::config::{Config, NodeRole};
@@ -310,11 +310,6 @@ impl Forming {
             Ok(Answer::Refused { reason, is_duplicate: true, .. }) => {
                 self.stop_joining(&reason);
                 Ok(self.refusal())
-            }
-            Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
-                Ok(Some(format!(
-                    "{leader} runs a release without replicas: upgrade all nodes of the cluster first"
-                )))
             }
             Ok(Answer::Refused { reason, .. }) => Ok(Some(format!("{leader}: {reason}"))),
             Ok(_) => Ok(Some(format!("{leader} sent an unexpected response"))),

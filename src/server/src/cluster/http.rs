@@ -70,7 +70,7 @@ async fn pass(
     let clients = operations.clients().filter(|_| is_for_leader(request.uri().path()));
     let Some(clients) = clients else { return next.run(request).await };
     let is_local = request.extensions().get::<LocalRequest>().is_some();
-    let name = if is_local && operations.api.has_local_admin() { LOCAL_LISTENER } else { LISTENER };
+    let name = if is_local { LOCAL_LISTENER } else { LISTENER };
     if request.uri().path().starts_with("/api/cluster/") {
         return answer(clients.leader(name, &peer).await, request, next).await;
     }

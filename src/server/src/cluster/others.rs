@@ -17,7 +17,7 @@ use isthmus_broker::cluster::peer::Dialer;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::control::{Answer, Question, ask, is_unknown_question};
+use super::control::{Answer, Question, ask};
 
 /// How long a node may take to answer. The console asks every two seconds, and waits meanwhile.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -51,7 +51,6 @@ struct Cached {
 async fn request_stats(dialer: &Dialer, addr: &str, time_limit: Duration) -> Option<NodeStats> {
     match timeout(time_limit, ask(dialer, addr, &Question::Stats)).await {
         Ok(Ok((_, Answer::Stats(stats)))) => Some(*stats),
-        // A node of an earlier release does not know the question.
         _ => None,
     }
 }
@@ -146,9 +145,6 @@ impl OtherNodes for Others {
             let question = Question::LogLevel(operation);
             match self.ask_member(member, &question, Some(LOG_LEVEL_TIMEOUT)).await? {
                 Answer::LogLevel(result) => result,
-                Answer::Refused { reason, .. } if is_unknown_question(&reason) => {
-                    Err("this node runs an earlier release: upgrade it first".to_owned())
-                }
                 Answer::Refused { reason, .. } => Err(reason),
                 _ => Err("unexpected response".to_owned()),
             }
@@ -165,9 +161,6 @@ impl OtherNodes for Others {
             let time_limit = (operation == EncryptionOperation::Status).then_some(STATUS_TIMEOUT);
             match self.ask_member(member, &Question::Encryption(operation), time_limit).await {
                 Ok(Answer::Encryption(result)) => result,
-                Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
-                    Err(EncryptionFailure::Unsupported)
-                }
                 Ok(Answer::Refused { reason, .. }) | Err(reason) => {
                     Err(EncryptionFailure::Unavailable(reason))
                 }

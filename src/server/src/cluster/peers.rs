@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::client_tls::peer_of;
 use super::clients::Serve;
-use super::control::{Answer, Hello, Join, MALFORMED, Question};
+use super::control::{Answer, Hello, Join, Question};
 use super::forming::{Forming, parse};
 use crate::log_filter::ProcessFilter;
 
@@ -68,34 +68,8 @@ pub(super) struct Handling {
     joining: Arc<Mutex<HashSet<MemberId>>>,
     /// Nodes that turned out to be duplicates after they got an id, until they ask again.
     duplicates: Arc<Mutex<HashMap<MemberId, ChangeError>>>,
-    /// The number of served clients that peers have passed through, by the client's address. There
-    /// may be several for an address, if the client has connected to several peers from the same
-    /// port.
-    passed: Mutex<HashMap<String, usize>>,
     /// Closes the clients that each member forwards.
     closings: Mutex<HashMap<MemberId, Closing>>,
-}
-
-/// Counts a client that a peer has passed through, until it is dropped.
-struct Passed<'a>(&'a Handling, String);
-
-impl<'a> Passed<'a> {
-    fn new(handling: &'a Handling, client: &str) -> Passed<'a> {
-        *handling.passed.lock().entry(client.to_owned()).or_default() += 1;
-        Passed(handling, client.to_owned())
-    }
-}
-
-impl Drop for Passed<'_> {
-    fn drop(&mut self) {
-        let mut passed = self.0.passed.lock();
-        if let Some(count) = passed.get_mut(&self.1) {
-            *count -= 1;
-            if *count == 0 {
-                passed.remove(&self.1);
-            }
-        }
-    }
 }
 
 impl Handling {
@@ -108,7 +82,6 @@ impl Handling {
             said: Mutex::default(),
             joining: Arc::default(),
             duplicates: Arc::default(),
-            passed: Mutex::default(),
             closings: Mutex::default(),
         }
     }
@@ -223,7 +196,6 @@ impl Handling {
                 }
                 Answer::ClosingClients
             }
-            Question::Serves { client } => Answer::Serves(self.passed.lock().contains_key(&client)),
         }
     }
 
@@ -414,22 +386,14 @@ impl Handler for Handling {
         Box::pin(async move {
             let answer = match serde_json::from_slice(&request) {
                 Ok(question) => self.answer(peer.member, question).await,
-                Err(error) => refused(format!("{MALFORMED}: {error}")),
+                Err(error) => refused(format!("malformed request: {error}")),
             };
             // Answers can always be serialized.
             serde_json::to_vec(&answer).unwrap_or_default().into()
         })
     }
 
-    fn admit(
-        &self,
-        _peer: Identity,
-        header: &ClientHeader,
-        has_socket: bool,
-    ) -> Result<(), String> {
-        if has_socket && !crate::descriptors::are_available(&header.listener) {
-            return Err("the leader is out of file descriptors".to_owned());
-        }
+    fn admit(&self, _peer: Identity, header: &ClientHeader) -> Result<(), String> {
         // A drained leader still answers `isthmus cluster`.
         let is_operator = || {
             let membership = self.broker.get().and_then(Broker::membership);
@@ -461,12 +425,7 @@ impl Handler for Handling {
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
                     peer.stomp_dialect = header.stomp_dialect.into();
                     let closing = self.closings.lock().entry(standby.member).or_default().clone();
-                    let ended = serve(&header.listener, header.local, stream.io, peer, closing);
-                    // Without a tunnel, the standby has to ask whether the client is still served.
-                    if stream.tunnel.is_none() {
-                        let _passed = Passed::new(self, &header.client);
-                        ended.await;
-                    }
+                    drop(serve(&header.listener, header.local, stream.io, peer, closing));
                 }
                 Err(_) => {
                     let client = header.client;

@@ -20,13 +20,13 @@ pub(super) async fn check_recovery(
     let hellos = join_all(survey.running.iter().map(|peer| forming.hello(&peer.addr))).await;
     for (peer, hello) in survey.running.iter().zip(hellos) {
         let problem = match hello {
-            Ok(Hello { last: Some(last), last_term, .. }) => {
-                if (last_term.unwrap_or(own.term), last) <= (own.term, own.index) {
+            Ok(Hello { last: Some(last), last_term: Some(last_term), .. }) => {
+                if (last_term, last) <= (own.term, own.index) {
                     continue;
                 }
                 "has newer data than this node: recover or promote that node instead".to_owned()
             }
-            Ok(_) => "may have newer data than this node: upgrade it".to_owned(),
+            Ok(_) => "is starting, and may have newer data than this node: try again".to_owned(),
             Err(error) => format!("may have newer data than this node ({error}): try again"),
         };
         let node = peer.id.node();

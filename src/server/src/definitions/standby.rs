@@ -11,7 +11,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
 use isthmus_admin::{Api, DefinitionsFile, FileOutcome};
-use isthmus_broker::Broker;
 
 use super::{Definitions, File};
 use crate::cluster::Clients;
@@ -61,21 +60,11 @@ impl Definitions {
     }
 
     /// Completes when all files are imported, by another leader or by this node.
-    pub(crate) async fn send_to_leader(
-        self: Arc<Self>,
-        clients: Clients,
-        api: Arc<Api>,
-        broker: Broker,
-    ) {
+    pub(crate) async fn send_to_leader(self: Arc<Self>, clients: Clients, api: Arc<Api>) {
         for file in &self.0 {
             let mut failures = 0;
             while !file.is_done() {
-                if !api.has_local_admin() {
-                    // An older leader cannot import it, so a changed file waits for the upgrade.
-                    if file.request().is_imported(&broker.settings().borrow()) {
-                        file.finish(&FileOutcome::Skipped);
-                    }
-                } else if let Err(error) = send(file, &clients).await {
+                if let Err(error) = send(file, &clients).await {
                     failures += 1;
                     if failures % WARN_EVERY == 0 {
                         let file = &file.file;

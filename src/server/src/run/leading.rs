@@ -18,9 +18,6 @@ use crate::users::Users;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
-/// How long a new cluster waits for the newest format, which an absent or older member delays.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(4);
-
 /// What a new cluster begins with, which its first leader makes.
 pub(super) struct Preparation {
     pub(super) broker: Broker,
@@ -35,19 +32,6 @@ pub(super) struct Preparation {
 impl Preparation {
     /// Creates the default user and imports the definitions, unless that was done before.
     async fn prepare(&self) -> Result<(), RunError> {
-        let mut settings = self.broker.inner().settings();
-        // The turn that began the term reports its settings only when it ends.
-        let is_new =
-            self.broker.inner().inspect(|leader| leader.ledger().settings().is_initialising());
-        if is_new.await == Some(true) {
-            let initialised = settings.wait_for(|settings| !settings.is_initialising());
-            if tokio::time::timeout(FORMAT_TIMEOUT, initialised).await.is_err() {
-                tracing::warn!(
-                    "serving clients in an older data format: a member is down or runs an older \
-                     release; see `isthmus cluster status`"
-                );
-            }
-        }
         crate::default_user::create(self.broker.inner(), &self.users, &self.config).await?;
         self.definitions.import(&self.api).await?;
         self.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;

@@ -271,11 +271,7 @@ impl Server {
             .spawn_in(&mut self.background);
         let definitions = Arc::new(definitions);
         if !peers.is_replica() {
-            let sending = Arc::clone(&definitions).send_to_leader(
-                clients.clone(),
-                Arc::clone(api),
-                broker.clone(),
-            );
+            let sending = Arc::clone(&definitions).send_to_leader(clients.clone(), Arc::clone(api));
             isthmus_tasks::reported("definitions-file", sending).spawn_in(&mut self.background);
         }
         self.leader_services.start(Preparation {

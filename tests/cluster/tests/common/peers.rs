@@ -90,7 +90,7 @@ impl Handler for TestHandler {
         })
     }
 
-    fn admit(&self, _peer: Identity, header: &ClientHeader, _: bool) -> Result<(), String> {
+    fn admit(&self, _peer: Identity, header: &ClientHeader) -> Result<(), String> {
         match header.listener.as_str() {
             "closed" => Err("this node does not lead".to_owned()),
             _ => Ok(()),

@@ -1,6 +1,5 @@
 //! Clients that connect to a standby, which forwards them with the production tunnels.
 
-use std::future::ready;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
@@ -45,7 +44,7 @@ pub(super) async fn accept(
     let forward = async {
         let Ok(mut there) = dialer.client(address, *member, &header).await else { return };
         on_forwarded();
-        let is_served = || ready(there.tunnel.as_ref().is_none_or(|it| !it.has_ended()));
+        let is_served = || !there.tunnel.has_ended();
         relay(&mut stream, &mut there.io, is_served).await;
     };
     // Polled, because a `watch` wakes the clients in a random order, which would not replay.

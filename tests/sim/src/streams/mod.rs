@@ -141,7 +141,6 @@ impl User {
             if declare_all(&mut client).await.is_ok() {
                 return Some(client);
             }
-            // Streams are refused while an older member cannot read them.
             self.pause(200).await;
         }
     }

@@ -51,7 +51,7 @@ impl Node {
             let page = gathered.write(Encodings(&[]), |key| sources.get(&key));
             writer.append(page.unwrap().unwrap()).unwrap();
         }
-        for (page, written) in writer.finish(self.applied, self.ledger.format()).unwrap().1 {
+        for (page, written) in writer.finish(self.applied).unwrap().1 {
             self.ledger.page_out(&page, &written);
         }
         assert_eq!(self.ledger.unpaged_bytes(), 0);
