@@ -30,7 +30,7 @@ impl Dialer {
         // No other transfer replaces this one.
         let (_running, ended) = oneshot::channel();
         let staging = store(last, Incoming { inventory, chunks });
-        stage(&mut conn, 1, Some(listed), sender, staging, ended).await
+        stage(&mut conn, 1, listed, sender, staging, ended).await
     }
 }
 
