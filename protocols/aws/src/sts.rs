@@ -10,7 +10,6 @@ use crate::common::answer::{Answer, XmlStyle};
 use crate::common::call::Call;
 use crate::common::connection::ANY_KEY;
 use crate::common::error::{Code, Error};
-use crate::common::policy::check_format;
 use crate::common::protocol::Protocol;
 use crate::common::service::{Operation, Service, invalid_action};
 use crate::common::session::{Assumed, Grant, Session};
@@ -120,16 +119,13 @@ fn role_of(arn: &str) -> Option<(&str, &str)> {
     (is_account(account) && is_name(name)).then_some((account, name))
 }
 
-fn session_policy(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
+fn session_policy(fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
     let Some(text) = fields.text("Policy")? else { return Ok(None) };
     if text.len() > POLICY_BYTES_MAX {
         return Err(invalid(format!("Policy must not be longer than {POLICY_BYTES_MAX} bytes.")));
     }
     match Policy::parse(&text, Kind::Identity) {
-        Ok(policy) => {
-            check_format(&call.connection.shared.broker, &policy)?;
-            Ok(Some(text.into_owned()))
-        }
+        Ok(_) => Ok(Some(text.into_owned())),
         Err(error) => Err(Error::new(Code::MalformedPolicyDocument, error.to_string())),
     }
 }
@@ -175,7 +171,7 @@ async fn assume_role(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, 
     if external_id.as_ref().is_some_and(|id| id.len() > 1_224) {
         return Err(invalid("ExternalId must not be longer than 1224 bytes."));
     }
-    let policy = session_policy(call, fields)?;
+    let policy = session_policy(fields)?;
     let mut keys = vec![(Key::RoleSessionName, &*session)];
     keys.extend(external_id.as_deref().map(|id| (Key::ExternalId, id)));
     let arn = Principal::Role { account, name, session: &session };

@@ -202,15 +202,13 @@ impl Code {
 pub(crate) struct Error {
     pub(crate) code: Code,
     pub(crate) message: Cow<'static, str>,
-    /// Whether it succeeds once every member of the cluster runs this release.
-    pub(crate) needs_upgrade: bool,
 }
 
 // `cold` makes the compiler move the code of refusals out of the way of requests that succeed.
 impl Error {
     #[cold]
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Error {
-        Error { code, message: message.into(), needs_upgrade: false }
+        Error { code, message: message.into() }
     }
 
     /// A parameter whose value is wrong.
@@ -323,11 +321,10 @@ impl From<CommandError> for Error {
             CommandError::Refused(why) | CommandError::Locked(why) => {
                 Error::new(Code::AccessDenied, why)
             }
-            CommandError::DefinitionNeedsUpgrade(why) | CommandError::FeatureNeedsUpgrade(why) => {
-                Error { needs_upgrade: true, ..Error::new(Code::ServiceUnavailable, why) }
-            }
             CommandError::Precondition(why)
             | CommandError::Inequivalent(why)
+            | CommandError::DefinitionNeedsUpgrade(why)
+            | CommandError::FeatureNeedsUpgrade(why)
             | CommandError::Invalid(why) => Error::new(Code::InvalidParameterValue, why),
             CommandError::NotImplemented(why) => Error::new(Code::UnsupportedOperation, why),
             CommandError::Limit(why) => Error::new(Code::RequestThrottled, why),

@@ -97,7 +97,7 @@ pub(crate) fn command_error(error: Error) -> CommandError {
     match error.code.row().shape {
         "ResourceNotFoundException" => CommandError::NotFound(why),
         shape if shape.starts_with("AccessDenied") => CommandError::Refused(why),
-        _ if is_temporary && !error.needs_upgrade => CommandError::Unavailable(why),
+        _ if is_temporary => CommandError::Unavailable(why),
         _ => CommandError::Invalid(why),
     }
 }

@@ -2,9 +2,7 @@
 
 use std::borrow::Cow;
 
-use isthmus_broker::{Broker, FORMAT_4};
 use isthmus_iam::{Kind, Policy};
-use isthmus_model::{CommandError, NOT_YET};
 use serde_json::{Map, Value, json};
 
 use crate::common::error::{Code, Error};
@@ -33,15 +31,6 @@ const ACTIONS_MAX: usize = 7;
 pub(crate) fn check(text: &str) -> Result<(), Error> {
     let read = Policy::parse(text, Kind::Resource);
     read.map(drop).map_err(|error| wrong(POLICY, &format!(" Reason: {error}.")))
-}
-
-/// Refuses a policy that some nodes of the cluster cannot read yet.
-pub(crate) fn check_format(broker: &Broker, policy: &Policy) -> Result<(), Error> {
-    if !policy.needs_format_4() || broker.format().in_use >= FORMAT_4 {
-        return Ok(());
-    }
-    Err(CommandError::DefinitionNeedsUpgrade(format!("this policy cannot be used yet: {NOT_YET}"))
-        .into())
 }
 
 /// Adds a permission to the policy of the queue `arn`, which may have none yet.

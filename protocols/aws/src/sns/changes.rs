@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Client, FORMAT_4};
+use isthmus_broker::{Author, Client};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_iam::{Key, TagChange};
-use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table};
+use isthmus_model::{CommandError, SettingKey, Table};
+use isthmus_notify::is_mail_address;
 use isthmus_notify::outbound::aws::FunctionArn;
-use isthmus_notify::{has_login, is_mail_address};
 use tokio::sync::OwnedMutexGuard;
 
 use super::actor::{Actor, Need, stored_subscriber};
@@ -15,10 +15,9 @@ use super::attributes::{Attributes, among_attributes, are_same};
 use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
-use super::{Changed, SnsOptions, archive, delivery, ended, invalid, mobile, replay, routing};
+use super::{Changed, SnsOptions, delivery, ended, invalid, mobile, replay, routing};
 use crate::common::encryption::Warning;
 use crate::common::error::{Code, Error};
-use crate::common::policy::check_format;
 use crate::common::queue::settings::{POLICY, is_fifo};
 use crate::common::shared::Shared;
 use crate::firehose;
@@ -55,18 +54,6 @@ impl<'c> Change<'c> {
         self,
         settings: Vec<(SettingKey, Option<Table>)>,
     ) -> Result<(), Error> {
-        let topics = settings.iter().filter(|(key, _)| key.kind == SettingKind::Topic);
-        for policy in topics.filter_map(|(key, table)| Topic::read(key, table.as_ref()?)?.policy) {
-            check_format(&self.shared.broker, &policy)?;
-        }
-        mobile::check_format(self.shared, &settings)?;
-        if self.shared.broker.format().in_use < FORMAT_4
-            && let Some(what) =
-                settings.iter().find_map(|(key, table)| of_format_4(key, table.as_ref()?))
-        {
-            let why = format!("{what} cannot be used yet: {NOT_YET}");
-            return Err(CommandError::DefinitionNeedsUpgrade(why).into());
-        }
         let operator = self.shared.broker.operator().await?;
         if let Some(author) = self.author {
             operator.act_for(author);
@@ -129,22 +116,6 @@ pub(super) fn check_encryption(
 ) -> Result<Warning, Error> {
     let old_key = old.and_then(Topic::requested_key);
     shared.check_encryption(old_key, new.requested_key(), Code::INVALID_PARAMETER)
-}
-
-/// What a setting has that older nodes would ignore, and so lose messages.
-fn of_format_4(key: &SettingKey, table: &Table) -> Option<&'static str> {
-    let text = |name| table.get(name)?.as_str();
-    match key.kind {
-        SettingKind::Topic => text(archive::SINCE).map(|_| "an archive"),
-        SettingKind::Subscription if text("endpoint").is_some_and(has_login) => {
-            Some("a web hook with a login")
-        }
-        SettingKind::Subscription if text("protocol") == Some(Protocol::Firehose.name()) => {
-            Some("the protocol firehose")
-        }
-        SettingKind::Subscription => text(replay::ID).map(|_| "a replay"),
-        _ => None,
-    }
 }
 
 async fn set_all(
@@ -444,10 +415,7 @@ impl Actor<'_> {
             Protocol::Sqs => self.check_queue(topic, endpoint).await,
             Protocol::Lambda => {
                 let (mut access, vhost) = (self.access().await?, &topic.key.vhost);
-                // Programs subscribe again at each start.
-                let is_stored =
-                    self.shared.sns().catalog().of_endpoint(topic, protocol, endpoint).is_some();
-                super::functions::resolve(self.shared, &mut *access, vhost, endpoint, is_stored)
+                super::functions::resolve(self.shared, &mut *access, vhost, endpoint)
                     .await
                     .map(drop)
             }
@@ -485,7 +453,7 @@ impl Actor<'_> {
         match subscription.dead_letter_queue().filter(|_| given.contains_key(REDRIVE)) {
             Some(arn) => {
                 validate_dead_letter_queue(topic, &arn)?;
-                // Imports are not checked: earlier releases accepted this.
+                // Imports are not checked, because stored subscriptions can have this.
                 if topic.is_fifo() && is_fifo(&subscription.endpoint) && !is_fifo(&arn) {
                     return Err(invalid(
                         "RedrivePolicy: must use a FIFO queue as DLQ for a FIFO Subscription to a \

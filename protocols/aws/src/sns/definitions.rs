@@ -108,14 +108,8 @@ pub(crate) async fn import(
         for (number, entries) in entries.chunks(SLICE).enumerate() {
             let mut slice: [Vec<Value>; 2] = Default::default();
             slice[section] = entries.to_vec();
-            let refused = match import_slice(shared, author.clone(), slice).await {
-                Err(error) if error.needs_upgrade => {
-                    let refused =
-                        |at| (at, CommandError::DefinitionNeedsUpgrade(error.message.to_string()));
-                    (0..entries.len()).map(refused).collect()
-                }
-                imported => std::mem::take(&mut imported.map_err(command_error)?[section]),
-            };
+            let imported = import_slice(shared, author.clone(), slice).await;
+            let refused = std::mem::take(&mut imported.map_err(command_error)?[section]);
             let in_section = |(at, error)| (number * SLICE + at, error);
             errors[section].extend(refused.into_iter().map(in_section));
         }

@@ -282,7 +282,7 @@ impl Entry {
             || self.redrives() > 0
     }
 
-    /// Whether it was routed by the binding of [`routing::Plan::Drop`].
+    /// Whether a release before 0.6 queued it only to count it as dropped.
     fn is_forbidden(&self) -> bool {
         self.0.annotations.as_ref().and_then(|known| Mark::of(known)) == Some(Mark::Raw)
     }
@@ -381,7 +381,7 @@ impl Courier {
                 return Some(LeaseEnd::Delete);
             }
         }
-        match routing::check_topic(&self.shared, subscription).await {
+        match routing::check_attempts(&self.shared, subscription).await {
             // Nobody can take the subscription over any more.
             Err(error) if has_ended && error.is_of_sender() => {
                 return Some(self.discard(Discard::Unsubscribed, error.message.into_owned()));

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use isthmus_broker::FORMAT_6;
 use isthmus_model::{SettingKey, SettingKind, Table, Value};
 
 use super::catalog::SLICE;
@@ -128,8 +127,7 @@ fn update(shared: &Shared, key: &SettingKey) -> Option<(SettingKey, Option<Table
     let status = subscription.status.lock();
     // Single phones and devices fail all the time, and raise no finding.
     let is_due = !subscription.protocol.is_mobile()
-        && status.drops.revision > stored.map_or(0, |stored| stored.revision)
-        && shared.broker.format().in_use >= FORMAT_6;
+        && status.drops.revision > stored.map_or(0, |stored| stored.revision);
     is_due.then(|| (setting(key), Some(status.drops.table())))
 }
 

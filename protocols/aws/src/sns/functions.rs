@@ -14,15 +14,11 @@ use crate::common::error::{Code, Error};
 use crate::common::shared::Shared;
 
 /// The function for the endpoint `arn` of a topic in `vhost`, if `access` allows it.
-///
-/// Earlier releases ignored account and region. A subscription that `is_stored` goes on like that
-/// until its subscriber has the permission on the ARN.
 pub(super) async fn resolve<'a>(
     shared: &'a Shared,
     access: &mut dyn Access,
     vhost: &str,
     arn: &'a str,
-    is_stored: bool,
 ) -> Result<FunctionArn<'a>, Error> {
     let function = FunctionArn::parse(arn).ok_or_else(|| invalid("Lambda endpoint ARN"))?;
     let region = shared.sns().options.lambda.as_ref().map_or(function.region, |own| own.region());
@@ -35,9 +31,9 @@ pub(super) async fn resolve<'a>(
     }
     let (name, is_near) =
         (format!("lambda.{}", function.name), is_own && function.region == region);
-    if (is_placeholder || is_near || is_stored) && may(access, Action::Write, &name).await {
+    if (is_placeholder || is_near) && may(access, Action::Write, &name).await {
         let by_name = FunctionArn { region, ..function.by_name() };
-        return Ok(if is_near && !is_placeholder { function } else { by_name });
+        return Ok(if is_placeholder { by_name } else { function });
     }
     let needed = if is_placeholder || is_near { &name } else { function.unqualified };
     let text = format!("the subscriber needs write permission on '{needed}'");

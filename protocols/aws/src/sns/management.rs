@@ -190,7 +190,7 @@ pub(super) fn command_error(error: Error) -> CommandError {
     match error.code {
         Code::NOT_FOUND => CommandError::NotFound(why),
         Code::AUTHORIZATION_ERROR => CommandError::Refused(why),
-        Code::ServiceUnavailable if !error.needs_upgrade => CommandError::NotLeader,
+        Code::ServiceUnavailable => CommandError::NotLeader,
         _ => CommandError::Invalid(why),
     }
 }

@@ -91,8 +91,8 @@ pub struct SnsOptions {
     pub lambda: Option<Lambda>,
     /// Delivers to phones and devices.
     pub mobile: mobile::MobileOptions,
-    /// Whether the envelopes in queues are signed. `None` leaves it to the behaviour flag.
-    pub signs_for_queues: Option<bool>,
+    /// Whether the envelopes in queues are signed.
+    pub signs_for_queues: bool,
     /// What `SigningCertURL` begins with, if not with the broker's own URL.
     pub certificate_url: Option<String>,
     /// The most topics, over all virtual hosts.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Body, Forwarder};
-use isthmus_model::{Annotations, Behaviour, Delivery};
+use isthmus_model::{Annotations, Delivery};
 use isthmus_notify::{Failure, SignatureVersion, Signer};
 
 use super::mark::{Mark, mix, without_attributes};
@@ -152,9 +152,6 @@ impl EnvelopeForwarder {
         removes: impl Fn(&str) -> bool,
     ) -> Result<Option<Arc<Annotations>>, Failure> {
         let Some(annotations) = run.annotations.as_deref() else { return Ok(None) };
-        if !self.shared.broker.settings().borrow().is_enabled(Behaviour::BridgeEnvelopes) {
-            return Ok(None);
-        }
         let mark = match Mark::of(annotations) {
             None | Some(Mark::Forwarded { body: Body::Raw, .. }) => return Ok(None),
             Some(Mark::Forwarded { body, .. }) => {

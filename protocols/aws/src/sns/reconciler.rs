@@ -184,8 +184,6 @@ impl Drop for Task {
 struct Term<'t> {
     shared: &'t Arc<Shared>,
     settings: Settings,
-    /// The format of the log, on which the marks of bindings depend.
-    format: u32,
     wirings: BTreeMap<SettingKey, Wiring>,
     jobs: Jobs<Request>,
     /// What is tried again at the next tick.
@@ -195,7 +193,6 @@ struct Term<'t> {
 impl<'t> Term<'t> {
     /// Finds what earlier leaders have made, and plans the first pass.
     async fn begin(shared: &'t Arc<Shared>, settings: Settings) -> Result<Term<'t>, CommandError> {
-        let format = shared.broker.format().in_use;
         let topology = shared.broker.inspect(|leader| leader.dispatcher().topology().clone()).await;
         let topology = topology.ok_or(CommandError::NotLeader)?;
         let (owned, snapshot) = (Arc::clone(shared), settings.clone());
@@ -214,16 +211,12 @@ impl<'t> Term<'t> {
         let (wirings, keys) = found.await.ok_or(CommandError::NotLeader)?;
         let mut jobs = Jobs::new();
         jobs.add(Cause::Start, keys.into_iter().map(Work::Key).chain([Selection::All.into()]));
-        Ok(Term { shared, settings, format, wirings, jobs, failed: BTreeMap::new() })
+        Ok(Term { shared, settings, wirings, jobs, failed: BTreeMap::new() })
     }
 
     /// Adds the jobs for what has changed up to `now`.
     fn follow(&mut self, now: Settings) {
         let (Shared { broker, accounts, .. }, sns) = (&**self.shared, self.shared.sns());
-        let format = broker.format().in_use;
-        if std::mem::replace(&mut self.format, format) != format {
-            self.jobs.add(Cause::Rights, [Selection::All.into()]);
-        }
         causes::follow_settings(&mut self.jobs, &self.settings, &now);
         self.settings = now;
         let queues = broker.queue_notices().redefined.take();
@@ -280,7 +273,7 @@ impl<'t> Term<'t> {
             work.push((key, wiring));
         }
         let clients = self.clients(work.iter().map(|(key, _)| &key.vhost).collect()).await?;
-        let (shared, format) = (self.shared, self.format);
+        let shared = self.shared;
         let mut wires = Vec::with_capacity(work.len());
         for (key, wiring) in &mut work {
             let client = clients.get(&key.vhost);
@@ -290,7 +283,7 @@ impl<'t> Term<'t> {
                     *wiring = Wiring::default();
                     return Ok(());
                 };
-                Wirer { shared, client, format }.wire(key, wiring).await
+                Wirer { shared, client }.wire(key, wiring).await
             });
         }
         let results = join_all(wires).await;

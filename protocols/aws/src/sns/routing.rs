@@ -2,7 +2,7 @@
 
 use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Access, Client};
-use isthmus_model::{Behaviour, BindingDef, CommandError, Destination, Table, Value, binding};
+use isthmus_model::{BindingDef, CommandError, Destination, Table, Value, binding};
 use isthmus_notify::outbound::aws::FunctionArn;
 
 use super::actor::{Need, stored_subscriber};
@@ -42,6 +42,16 @@ pub(super) async fn check_topic(shared: &Shared, subscription: &Subscription) ->
     Need::Read.check(&mut *access_of(shared, subscription).await?, subscription.topic()).await
 }
 
+/// Whether messages get an attempt. Otherwise they are kept until the subscriber has a permission again.
+pub(super) async fn check_attempts(shared: &Shared, of: &Subscription) -> Result<(), Error> {
+    check_topic(shared, of).await?;
+    // The attempt would fail for good, and drop the message.
+    if of.protocol == Protocol::Lambda && of.dead_letter_queue().is_none() {
+        function(shared, of).await?;
+    }
+    Ok(())
+}
+
 /// Whether the subscriber may still write to the endpoint.
 pub(super) async fn check_endpoint(shared: &Shared, to: &Subscription) -> Result<(), Error> {
     match to.protocol {
@@ -73,7 +83,7 @@ pub(super) async fn function<'a>(
     of: &'a Subscription,
 ) -> Result<FunctionArn<'a>, Error> {
     let mut access = access_of(shared, of).await?;
-    functions::resolve(shared, &mut *access, &of.key.vhost, &of.endpoint, true).await
+    functions::resolve(shared, &mut *access, &of.key.vhost, &of.endpoint).await
 }
 
 /// The subscribed queue, if it is in the topic's virtual host.
@@ -89,9 +99,6 @@ pub(super) enum Plan {
     /// To the outbox, where each delivery is checked, tried again and dead-lettered by itself. If
     /// deliveries will fail, this says why.
     Outbox(Option<Error>),
-    /// To the outbox, which drops and counts every message: the subscriber may not read the topic, and
-    /// so gets no dead letters either.
-    Drop(Error),
 }
 
 pub(super) async fn plan(
@@ -101,11 +108,7 @@ pub(super) async fn plan(
     subscription: &Subscription,
 ) -> Result<Plan, Error> {
     match check_topic(shared, subscription).await {
-        Err(error) if error.is_of_sender() => {
-            // An abandoned subscription of an upgraded installation must not start to fill the disk.
-            let keeps = shared.broker.settings().borrow().is_enabled(Behaviour::ClientDefaults);
-            return Ok(if keeps { Plan::Outbox(Some(error)) } else { Plan::Drop(error) });
-        }
+        Err(error) if error.is_of_sender() => return Ok(Plan::Outbox(Some(error))),
         checked => checked?,
     }
     let mut is_plain = false;
@@ -139,22 +142,15 @@ pub(super) fn routes_alike(one: &Topic, other: &Topic) -> bool {
         && one.signature_version() == other.signature_version()
 }
 
-/// The binding of a subscription to `queue`. `drops` is set for [`Plan::Drop`].
-pub(super) fn binding(
-    topic: &Topic,
-    subscription: &Subscription,
-    queue: &str,
-    has_format_4: bool,
-    drops: bool,
-) -> BindingDef {
+/// The binding of a subscription to `queue`.
+pub(super) fn binding(topic: &Topic, subscription: &Subscription, queue: &str) -> BindingDef {
     let (topic_arn, version) = (subscription.topic_arn(), topic.signature_version());
     let mark = match parse_uuid(subscription.id()) {
         // In an outbox, the mark proves which topic a message is from. Without that, it is dropped.
-        _ if drops => Mark::Raw,
         _ if queue.starts_with(QUEUE_PREFIX) => Mark::Topic(topic_arn),
         _ if subscription.is_raw() => Mark::Raw,
-        Some(id) if has_format_4 => Mark::Subscription { topic_arn, seed: mix(id, queue), version },
-        _ => Mark::Topic(topic_arn),
+        Some(id) => Mark::Subscription { topic_arn, seed: mix(id, queue), version },
+        None => Mark::Topic(topic_arn),
     };
     let mark = mark.to_string();
     let mut arguments = vec![(binding::MARK, &*mark)];

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Behaviour, SettingKey, SettingKind, Table, Value};
+use isthmus_model::{SettingKey, SettingKind, Table, Value};
 use isthmus_notify::{Digest, SignatureVersion, Signer, SigningKey};
 use tokio::sync::Mutex;
 
@@ -48,8 +48,7 @@ pub(crate) struct Signing(Mutex<Option<(Arc<Table>, Arc<Signer>)>>);
 impl Signing {
     /// The signer, if envelopes in queues are signed.
     pub(crate) async fn for_queues(&self, shared: &Shared) -> Result<Option<Arc<Signer>>, Error> {
-        let by_flag = || shared.broker.settings().borrow().is_enabled(Behaviour::SignedEnvelopes);
-        match shared.sns().options.signs_for_queues.unwrap_or_else(by_flag) {
+        match shared.sns().options.signs_for_queues {
             // Boxed, so that every request does not have room for it.
             true => Box::pin(self.signer(shared)).await.map(Some),
             false => Ok(None),

@@ -1,6 +1,6 @@
 //! Where requests of SDKs are checked or answered differently from those of the management API.
 //!
-//! Operators get the reason for an error, and their imports keep what earlier releases accepted.
+//! Operators get the reason for an error, and their imports accept all that can be stored.
 //! Applications get SNS's own terse words, which some of them compare.
 
 use super::attributes::Attributes;

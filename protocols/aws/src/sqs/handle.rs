@@ -14,7 +14,7 @@ use isthmus_model::{IdSalt, LeaseEpoch, QueueId, Sequence};
 use crate::common::keys::HandleKeys;
 
 /// The first byte of a handle, and its length before the seal: version, number of the key, queue,
-/// sequence, epoch and time. Nodes that do not know format 4 read only this layout.
+/// sequence, epoch and time. Messages from before data format 4 have no salt.
 const UNSALTED: (u8, usize) = (1, 2 + 3 * 8 + 4);
 
 /// The same for a handle that ends with the message's salt.

@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use isthmus_broker::Broker;
 use isthmus_contract::{Command, ManageOp};
-use isthmus_iam::{Kind, Policy};
 use isthmus_model::internal::Internal;
 use isthmus_model::{
     CommandError, Lifetime, QueueDef, Reply, SharedOptions, Table, TopologyChange, Value,
@@ -59,12 +58,6 @@ async fn given(
     fields: Fields<'_, '_>,
 ) -> Result<Given, Error> {
     let given = Given::read(is_fifo, fields.text_map(ATTRIBUTES, ("Name", "Value"))?)?;
-    if let Some(text) = given.get(POLICY) {
-        policy::check_format(
-            &call.connection.shared.broker,
-            &Policy::stored(text, Kind::Resource),
-        )?;
-    }
     if let Some(Some(redrive)) = given.redrive()? {
         let text = given.get("RedrivePolicy").unwrap_or_default();
         let refuse = |reason: &str| Err(Error::value(text, "RedrivePolicy", reason));
@@ -345,12 +338,11 @@ pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let after = last_of_previous_page(fields)?.unwrap_or_default();
     let names = names.range::<str, _>((Included(after.as_str().max(&prefix)), Unbounded));
     let names = names.map(|name| &**name).take_while(|name| name.starts_with(&*prefix));
-    let hides = call.hides_shards();
     let is_application_queue = |name: &str| {
         Internal::of_name(name).is_none()
             && shards::stream_of(&topology, &account.vhost, name).is_none()
     };
-    let names = names.filter(|name| !hides || is_application_queue(name));
+    let names = names.filter(|name| is_application_queue(name));
     list_of(call, &account, fields, "QueueUrls", names).await
 }
 

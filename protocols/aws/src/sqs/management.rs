@@ -89,9 +89,7 @@ fn command_error(error: Error) -> CommandError {
     match error.code {
         Code::QueueDoesNotExist => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
-        Code::ServiceUnavailable | Code::InternalFailure if !error.needs_upgrade => {
-            CommandError::Unavailable(why)
-        }
+        Code::ServiceUnavailable | Code::InternalFailure => CommandError::Unavailable(why),
         _ => CommandError::Invalid(why),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Leader, Topology};
 use isthmus_model::stream::{PARTITION_ORDER, declares_stream};
-use isthmus_model::{Behaviour, CommandError, Destination};
+use isthmus_model::{CommandError, Destination};
 
 use crate::common::call::{Account, Call};
 use crate::common::error::Error;
@@ -20,18 +20,13 @@ pub(super) fn stream_of(topology: &Topology, vhost: &str, name: &str) -> Option<
 }
 
 impl Call<'_> {
-    /// Whether SQS hides shards and the broker's own queues.
-    pub(super) fn hides_shards(&self) -> bool {
-        self.connection.shared.broker.settings().borrow().is_enabled(Behaviour::AwsSemantics)
-    }
-
-    /// The Kinesis stream of which `queue` is a shard that SQS must not use.
+    /// The Kinesis stream of which `queue` is a shard.
     pub(super) async fn kinesis_stream_of(
         &self,
         account: &Account,
         queue: &Queue,
     ) -> Result<Option<Arc<str>>, Error> {
-        if !declares_stream(queue.arguments()) || !self.hides_shards() {
+        if !declares_stream(queue.arguments()) {
             return Ok(None);
         }
         let (vhost, name) = (Arc::clone(&account.vhost), queue.name.clone());

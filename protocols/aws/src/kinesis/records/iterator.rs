@@ -14,7 +14,7 @@ use crate::common::error::{Code, Error};
 use crate::common::keys::HandleKeys;
 use crate::kinesis::errors::invalid;
 
-/// Has no timeline, so that nodes of earlier releases accept it during an upgrade.
+/// Has no timeline. Release 0.5 issues it for records from before data format 5.
 const VERSION_LEGACY: u8 = 1;
 const VERSION: u8 = 2;
 
@@ -47,16 +47,13 @@ impl ShardIterator {
     pub(super) fn seal(&self, keys: &dyn HandleKeys, now_ms: u64) -> String {
         let (number, key) = keys.newest();
         let mut bytes = Vec::with_capacity(256);
-        let version = if self.timeline == Timeline::LEGACY { VERSION_LEGACY } else { VERSION };
-        bytes.put_slice(&[version, number]);
+        bytes.put_slice(&[VERSION, number]);
         bytes.put_u64(self.id.0);
         bytes.put_u32(self.shard);
         bytes.put_u64(self.next);
         bytes.put_u64(now_ms);
-        if version == VERSION {
-            bytes.put_u32(self.timeline.term);
-            bytes.put_u32(self.timeline.salt);
-        }
+        bytes.put_u32(self.timeline.term);
+        bytes.put_u32(self.timeline.salt);
         [&*self.account, "/", &self.stream].iter().for_each(|part| bytes.put(part.as_bytes()));
         let mac = mac(&key, &bytes);
         bytes.put_slice(&mac.as_ref()[..MAC_BYTES]);

@@ -7,7 +7,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use isthmus_aws_mapping::sequence::Series;
-use isthmus_broker::FORMAT_5;
 use isthmus_model::shards::{Placed, hash_key, shard_id};
 use isthmus_model::stream::StreamOp;
 use isthmus_model::timeline::Timeline;
@@ -299,28 +298,12 @@ impl<'p> Put<'p> {
                 self.outcomes[entry.at] = Outcome::Stored { run, record };
             }
             self.count(placed, &batch, records, now);
-            let timeline = match placed.timeline {
-                Some(timeline) => timeline,
-                None => Box::pin(self.committed_timeline(placed)).await?,
-            };
+            let timeline = placed.timeline.unwrap_or(Timeline::LEGACY);
             let series = Series::new(placed.shard, placed.id, timeline);
             let numbers = Numbers::new(series, placed.first);
             self.runs.push(Run { placed, shard_id: shard_id(placed.shard), series, numbers });
         }
         Ok(())
-    }
-
-    /// The timeline of records that were put during an upgrade to format 5.
-    async fn committed_timeline(&mut self, placed: Placed) -> Result<Timeline, Error> {
-        if self.call.connection.shared.broker.format().in_use < FORMAT_5 {
-            return Ok(Timeline::LEGACY);
-        }
-        if self.named.stream.routes.map.get(placed.shard).is_none() {
-            self.named.refresh(self.call).await?;
-        }
-        let shard = self.named.shard(&shard_id(placed.shard))?;
-        let history = self.named.account.client.stream_history(&shard.stream).await;
-        Ok(history.map_err(|error| self.named.refusal(error))?.timelines.of(placed.first))
     }
 
     fn count(&self, placed: Placed, batch: &Batch, run: &[Record], now: Instant) {

@@ -1,4 +1,4 @@
-//! Limits on the messages that are kept for a subscriber who may not read the topic.
+//! Limits on the messages that are kept for a subscriber who may not read the topic or invoke its function.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(in crate::sns) struct Kept {
 /// Measures the outbox if its messages are being kept.
 pub(super) async fn review(shared: &Shared, of: &Subscription) -> Result<(), CommandError> {
     let is_blocked = of.status.lock().blocked.is_some();
-    if !is_blocked || routing::check_topic(shared, of).await.is_ok() {
+    if !is_blocked || routing::check_attempts(shared, of).await.is_ok() {
         of.status.lock().kept = None;
         return Ok(());
     }

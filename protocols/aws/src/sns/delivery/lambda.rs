@@ -1,6 +1,5 @@
 //! Invokes a subscribed function, and stores whether its endpoint sends AWS's headers.
 
-use isthmus_broker::FORMAT_6;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_notify::outbound::aws::FunctionArn;
 use isthmus_notify::{Envelope, Failure, Lambda};
@@ -26,7 +25,6 @@ impl Courier {
         invocation.await?;
         if !is_stored
             && endpoint.marks_results()
-            && broker.format().in_use >= FORMAT_6
             && let Ok(operator) = broker.operator().await
         {
             // If this fails, the next invocation stores it.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::FORMAT_4;
 use isthmus_broker::topology::is_service_queue;
 use isthmus_model::{
     Annotations, Batch, BatchAnnotations, Death, DeathReason, EnqueueOptions, Identity, NO_TTL,
@@ -51,9 +50,8 @@ impl Courier {
                 "the queue {name} takes one message at a time"
             )));
         }
-        let has_marks = shared.broker.format().in_use >= FORMAT_4;
         let reason = failure.map(|why| (ERROR.to_owned(), Value::String(why.to_string())));
-        let headers = Table(reason.filter(|_| has_marks).into_iter().collect());
+        let headers = Table(reason.into_iter().collect());
         let parts: Vec<_> =
             entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
         for entries in parts {
@@ -67,7 +65,9 @@ impl Courier {
             // A copy would keep the expiry time in its head, and JMS clients would discard it.
             let expires =
                 |Entry(run): &Entry| run.batch.records[run.record as usize].ttl_ms != NO_TTL;
-            let batch = if has_marks && !(are_dead_letters && entries.iter().any(expires)) {
+            let batch = if are_dead_letters && entries.iter().any(expires) {
+                self.rendered(&notifications, to.as_ref(), name, &headers)?
+            } else {
                 let is_redrivable = are_dead_letters && vhost == subscription.key.vhost;
                 let death = |entry: &Entry| self.death(entry).filter(|_| is_redrivable);
                 self.copies(
@@ -78,8 +78,6 @@ impl Courier {
                     &headers,
                     death,
                 )?
-            } else {
-                self.rendered(&notifications, to.as_ref(), name, &headers)?
             };
             let each: Vec<_> = (entries.iter().zip(&notifications))
                 .map(|(entry, one)| self.options(entry, one, &queue))

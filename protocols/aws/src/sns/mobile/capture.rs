@@ -14,8 +14,8 @@ use isthmus_model::{
 use isthmus_notify::{Envelope, Failure, mail_content};
 use serde_json::{Value, json};
 
+use super::QUEUE_PREFIX;
 use super::grants::Reach;
-use super::{QUEUE_PREFIX, require_format_4};
 use crate::common::error::{Code, Error};
 use crate::common::head::{Field, Head, write_field};
 use crate::common::message::{Draft, Message, message_id};
@@ -62,7 +62,6 @@ async fn store(
     channel: &str,
     body: String,
 ) -> Result<(), Error> {
-    require_format_4(shared)?;
     let (client, name) = (service_client(&shared.broker, vhost).await?, queue_name(channel));
     let mut declaration = own_queue(&name);
     if let TopologyChange::DeclareOwnQueue(def) = &mut declaration {

@@ -117,8 +117,7 @@ pub(crate) async fn import(
     author: Option<Author>,
     sections: MobileSections,
 ) -> Result<MobileErrors, CommandError> {
-    let counts = sections.each_ref().map(Vec::len);
-    if counts == [0; 3] {
+    if sections.iter().all(Vec::is_empty) {
         return Ok(MobileErrors::default());
     }
     let (change, owned) = (Change::begin(&shared, author).await, Arc::clone(&shared));
@@ -128,14 +127,7 @@ pub(crate) async fn import(
             .plan(&sections)
     });
     let (planned, errors) = planning.await.ok_or(CommandError::NotLeader)?;
-    match change.write(planned.into_iter().collect()).await {
-        Err(error) if error.needs_upgrade => {
-            let refused =
-                |at| (at, CommandError::DefinitionNeedsUpgrade(error.message.to_string()));
-            Ok(counts.map(|count| (0..count).map(refused).collect()))
-        }
-        written => written.map(|()| errors).map_err(command_error),
-    }
+    change.write(planned.into_iter().collect()).await.map(|()| errors).map_err(command_error)
 }
 
 /// What a new broker with these options would not import.

@@ -28,8 +28,8 @@ mod subscriptions;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use isthmus_broker::{FORMAT_4, Settings};
-use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
+use isthmus_broker::Settings;
+use isthmus_model::{SettingKey, Table};
 use isthmus_notify::push::{Platform, PushProviders};
 use isthmus_notify::sms::{PhoneNumber, SmsProvider};
 use parking_lot::Mutex;
@@ -45,8 +45,7 @@ pub(super) use self::publish::{is_direct, publish};
 pub(super) use self::rate::Pace;
 pub(super) use self::sending::{Miss, failing_providers};
 pub(super) use self::subscriptions::{
-    check_format, check_subscriber, check_subscription, normalized, notify, push_provider,
-    relocated, validate,
+    check_subscriber, check_subscription, normalized, notify, push_provider, relocated, validate,
 };
 use super::invalid;
 use super::page_token;
@@ -130,15 +129,6 @@ impl Recipient {
 /// The settings, with every change that was answered.
 fn settings(shared: &Shared) -> Settings {
     shared.broker.settings().borrow().clone()
-}
-
-/// An earlier release would delete these queues, and would not know these subscriptions.
-fn require_format_4(shared: &Shared) -> Result<(), Error> {
-    if shared.broker.format().in_use >= FORMAT_4 {
-        return Ok(());
-    }
-    let text = format!("SMS, mobile push and capture are not available yet: {NOT_YET}");
-    Err(CommandError::DefinitionNeedsUpgrade(text).into())
 }
 
 /// The settings of the kind and the virtual host of `prefix` whose names begin with its name.

@@ -10,7 +10,7 @@ use isthmus_notify::sms::{PhoneNumber, Sms};
 use super::application::{Application, PlatformArn};
 use super::device::Device;
 use super::sending::texts;
-use super::{Recipient, outbox, require_format_4, settings};
+use super::{Recipient, outbox, settings};
 use crate::common::answer::Answer;
 use crate::common::call::Call;
 use crate::common::error::{Code, Error};
@@ -120,7 +120,6 @@ pub(in crate::sns) async fn publish(
     let provider = shared.sns().options.mobile.check_provider(&to);
     provider.map_err(|why| invalid(format!("{parameter} Reason: {why}")))?;
     actor.rights().may_send(to.reach())?;
-    require_format_4(shared)?;
     let is_structure = fields.text("MessageStructure")?.is_some_and(|kind| kind == "json");
     let key = if is_structure { choose_text(&mut message, &to)? } else { None };
     let application = match &to {

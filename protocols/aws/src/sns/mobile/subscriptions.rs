@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
 use isthmus_broker::Peer;
-use isthmus_model::{Delivery, SettingKey, SettingKind, Table};
+use isthmus_model::Delivery;
 use isthmus_notify::push::Provider;
 use isthmus_notify::sms::PhoneNumber;
 use isthmus_notify::{Failure, masked};
@@ -14,7 +14,7 @@ use super::device::Device;
 use super::grants::{Reach, Rights};
 use super::rate::Pace;
 use super::sending::{Attempt, Miss};
-use super::{MobileOptions, Recipient, require_format_4, settings};
+use super::{MobileOptions, Recipient, settings};
 use crate::common::error::{Code, Error};
 use crate::common::head::{Field, Head};
 use crate::common::shared::Shared;
@@ -67,20 +67,6 @@ pub(in crate::sns) fn validate(
         return Err(invalid("Endpoint Reason: it must be in the account of the topic"));
     }
     options.check_provider(&to).map_err(|why| invalid(format!("Protocol Reason: {why}")))
-}
-
-/// Refuses such subscriptions among `settings` while a member of the cluster does not know them.
-pub(in crate::sns) fn check_format(
-    shared: &Shared,
-    settings: &[(SettingKey, Option<Table>)],
-) -> Result<(), Error> {
-    let subscriptions = settings.iter().filter(|(key, _)| key.kind == SettingKind::Subscription);
-    let mut protocols =
-        subscriptions.filter_map(|(_, table)| table.as_ref()?.get("protocol")?.as_str());
-    if protocols.any(|name| Protocol::parse(name).is_ok_and(Protocol::is_mobile)) {
-        return require_format_4(shared);
-    }
-    Ok(())
 }
 
 /// Whether the actor may subscribe an endpoint.

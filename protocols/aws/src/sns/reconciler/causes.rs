@@ -33,7 +33,6 @@ pub(super) fn follow_settings<R>(jobs: &mut Jobs<R>, before: &Settings, now: &Se
             | SettingKind::Permission
             | SettingKind::TopicPermission
             | SettingKind::IdentityPolicy => drop(users.insert(&*key.name)),
-            SettingKind::Behaviour => drop(rights.insert(Selection::All)),
             SettingKind::Role => drop(rights.insert(of_role(key))),
             SettingKind::Policy | SettingKind::OperatorPolicy => {
                 rights.insert(Selection::Vhost(key.vhost.clone()));

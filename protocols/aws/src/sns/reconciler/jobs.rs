@@ -20,7 +20,7 @@ pub(super) enum Cause {
     Objects,
     /// This topic has changed in a way that concerns its subscriptions.
     Topic(SettingKey),
-    /// Users, roles, permissions, policies, behaviour flags or the log's format have changed.
+    /// Users, roles, permissions or policies have changed.
     Rights,
     /// Queues were created, changed or deleted.
     Queues,

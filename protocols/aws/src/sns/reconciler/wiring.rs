@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, FORMAT_4, Topology};
+use isthmus_broker::{Client, Topology};
 use isthmus_model::{
     BindingDef, CommandError, SettingKey, Table, TopologyChange, Value, attributes, binding,
 };
@@ -116,8 +116,6 @@ pub(super) fn existing(
 pub(super) struct Wirer<'w> {
     pub(super) shared: &'w Arc<Shared>,
     pub(super) client: &'w Client,
-    /// The format of the log, on which the marks of bindings depend.
-    pub(super) format: u32,
 }
 
 impl Wirer<'_> {
@@ -239,7 +237,6 @@ impl Wirer<'_> {
         let local = routing::local_queue(self.shared, subscription);
         let (outbox, has_outbox) = (subscription.outbox(), wiring.queue.is_some());
         let plan = routing::plan(self.shared, self.client, topic, subscription).await?;
-        let drops = matches!(plan, Plan::Drop(_));
         let (queue, blocked) = match plan {
             // New messages of a FIFO topic must not overtake those in the outbox, or a replay.
             Plan::Direct
@@ -249,16 +246,15 @@ impl Wirer<'_> {
             }
             Plan::Direct => (local, None),
             Plan::Outbox(why) => (Some(&*outbox), why),
-            Plan::Drop(why) => (Some(&*outbox), Some(why)),
         };
         let mut opened = Ok(());
         if has_outbox || queue == Some(&outbox) {
             opened = self.open_outbox(topic, subscription, wiring).await;
         }
         // Also without an outbox: a binding that is not allowed any more must go.
-        let wanted = queue.filter(|_| !subscription.is_paused()).map(|queue| {
-            routing::binding(topic, subscription, queue, self.format >= FORMAT_4, drops)
-        });
+        let wanted = queue
+            .filter(|_| !subscription.is_paused())
+            .map(|queue| routing::binding(topic, subscription, queue));
         opened.and(wiring.bind(self.client, wanted).await)?;
         let mut status = subscription.status.lock();
         let blocked = blocked.map(|error| error.message.into_owned());

@@ -27,10 +27,9 @@ settings! {
         /// The CAs of webhooks, the mail relay, Lambda, the SMS gateway and the push providers, in
         /// PEM. Empty for the system's and outgoing.ca_file.
         ca_file: PathBuf = "";
-        /// Whether the envelopes that queues get are signed: true, false, or "auto" to follow the
-        /// behaviour flag signed-envelopes, which is enabled in new data directories. A signature
-        /// costs about 1 ms of CPU per publish.
-        sign_for_queues: SignForQueues = "auto";
+        /// Whether the envelopes that queues get are signed. A signature costs about 1 ms of CPU
+        /// per publish. "auto" selects the default.
+        sign_for_queues: SignForQueues = true;
         /// The prefix of SigningCertURL, like "https://sns.eu-west-1.amazonaws.com" for the .NET
         /// SDK, which rejects envelopes that name another host. Empty for aws.url.
         certificate_url: Url = "";
@@ -66,17 +65,16 @@ settings! {
     }
 }
 
-/// Whether envelopes in queues are signed. `None` ("auto") leaves it to the behaviour flag.
+/// Whether envelopes in queues are signed.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct SignForQueues(pub(crate) Option<bool>);
+pub(crate) struct SignForQueues(pub(crate) bool);
 
 impl Setting for SignForQueues {
     fn read(value: &Value) -> Result<Self, String> {
         if String::read(value).is_ok_and(|text| text == "auto") {
-            return Ok(Self(None));
+            return Ok(Self(true));
         }
-        let signs = bool::read(value).map_err(|_| "must be true, false or \"auto\"")?;
-        Ok(Self(Some(signs)))
+        Ok(Self(bool::read(value).map_err(|_| "must be true or false")?))
     }
 }
 
