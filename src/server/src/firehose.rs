@@ -72,7 +72,7 @@ pub(crate) fn options(
         sinks,
         memory_bytes: own.memory_bytes.0,
         error_queue_bytes: own.error_queue_bytes.0,
-        backlog_bytes: own.backlog_bytes.0.map(|size| size.0),
+        backlog_bytes: own.backlog_limit(),
     })
 }
 

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Access, Author, FORMAT_5, decide};
+use isthmus_broker::{Access, Author, decide};
 use isthmus_firehose::Destination;
 use isthmus_firehose::outbound::aws::FunctionArn;
 use isthmus_iam::{TagChange, Tags};
-use isthmus_model::{Action, Behaviour, CommandError, Resource};
+use isthmus_model::{Action, CommandError, Resource};
 
 use super::catalog::DeliveryStream;
 use super::definition::{Source, key_of};
@@ -148,12 +148,6 @@ impl<'a> Requester<'a> {
     }
 }
 
-/// Until all nodes know the standard mapping for PostgreSQL, the default is the legacy one.
-pub(super) fn for_format(shared: &Shared, destination: Destination) -> Result<Destination, Error> {
-    let is_upgraded = shared.broker.format().in_use > FORMAT_5;
-    Ok(if is_upgraded { destination } else { destination.with_oldest_mapping()? })
-}
-
 /// Checks that the operator allows a destination, and has stored its table's schema.
 pub(super) fn check_destination(
     shared: &Shared,
@@ -161,24 +155,10 @@ pub(super) fn check_destination(
     destination: &Destination,
 ) -> Result<(), Error> {
     shared.firehose().sinks.check(destination)?;
-    if let Some(feature) = destination.format_5_feature()
-        && shared.broker.format().in_use < FORMAT_5
-    {
-        let why = format!("{feature} requires data format 5: finish the upgrade of all nodes");
-        return Err(CommandError::DefinitionNeedsUpgrade(why).into());
-    }
-    if destination.needs_format_6() && shared.broker.format().in_use <= FORMAT_5 {
-        let why = "MAPPING, ON CONFLICT and Unix time formats require data format 6: finish the \
-                   upgrade of all nodes";
-        return Err(CommandError::DefinitionNeedsUpgrade(why.into()).into());
-    }
-    let is_on = shared.firehose().sinks.has_s3()
-        || shared.firehose().catalog.settings().is_enabled(Behaviour::FirehoseWithoutS3);
-    if !is_on {
-        return Err(invalid(
-            "Firehose is off; the operator can set aws.firehose.s3_endpoint, or enable the \
-             behaviour flag firehose-without-s3.",
-        ));
+    let format = shared.broker.format();
+    // A leader that cannot parse the option would not find the delivery stream, and refuse puts.
+    if destination.names_time_zone() && format.in_use < format.newest {
+        return Err(invalid("CopyOptions: TIMEZONE cannot be used until all nodes are upgraded."));
     }
     super::schemas::of_destination(shared, vhost, destination).map(drop)
 }

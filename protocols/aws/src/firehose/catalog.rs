@@ -35,11 +35,9 @@ impl DeliveryStream {
         Arn { region: &self.def.region, account: &account, name: &self.key.name }.to_string()
     }
 
-    /// The limit of its backlog; `None` if it has none, or a Kinesis stream holds it.
+    /// The limit of its backlog; `None` if a Kinesis stream holds that.
     pub(super) fn backlog_bytes_max(&self, shared: &Shared) -> Option<u64> {
-        let configured = shared.firehose().backlog_bytes;
-        isthmus_broker::firehose_backlog_limit(configured, &shared.broker.settings().borrow())
-            .filter(|_| self.def.source.is_none())
+        self.def.source.is_none().then_some(shared.firehose().backlog_bytes)
     }
 
     /// Keeps it from being changed or deleted, if it still exists.
@@ -52,15 +50,9 @@ impl DeliveryStream {
         shared.firehose().catalog.current(self).map(|_| guard).ok_or_else(missing)
     }
 
-    /// As it is stored, with the notes that wait for data format 6.
     pub(super) fn rewind(&self, shared: &Shared) -> Rewind {
-        let unstored = self.activity.unstored_notes.lock().clone();
         let progress = Progress::of(&shared.firehose().catalog.settings(), &self.key);
-        let mut rewind = progress.map(|progress| progress.rewind).unwrap_or_default();
-        if let Some(notes) = unstored {
-            rewind.notes = notes;
-        }
-        rewind
+        progress.map(|progress| progress.rewind).unwrap_or_default()
     }
 
     /// Returns its error queue, and updates that in its status.

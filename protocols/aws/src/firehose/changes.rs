@@ -176,7 +176,7 @@ impl Change {
             let none = shards.into_iter().flatten().map(|shard| (shard.stream, None)).collect();
             match set_offsets(&client, &offset_name(&key.name), none).await {
                 // A client consumes under the same name, so the offset is that client's now.
-                Err(CommandError::Precondition(_) | CommandError::DefinitionNeedsUpgrade(_)) => {}
+                Err(CommandError::Precondition(_)) => {}
                 removed => removed.map_err(refusal)?,
             }
         } else {

@@ -26,7 +26,7 @@ use tokio::time::MissedTickBehavior;
 pub(super) use self::backlog::{Backlog, Watched, look, set_offsets};
 pub(super) use self::memory::Memory;
 pub(super) use self::plan::Progress;
-pub(super) use self::rewind::{Notes, Rewind};
+pub(super) use self::rewind::Rewind;
 use self::worker::Worker;
 use super::catalog::DeliveryStream;
 use super::changes::Change;

@@ -49,9 +49,6 @@ pub(super) async fn acknowledge(call: &Call<'_>, name: &str) -> Result<(), Error
     let (stream, shared) = (error_records::find(call, name).await?, &call.connection.shared);
     let change = Change::begin(shared, None).await;
     let stream = change.current(&stream)?;
-    if let Some(notes) = &mut *stream.activity.unstored_notes.lock() {
-        notes.losses = Losses::default();
-    }
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let Some(mut progress) = progress.filter(|it| it.rewind.notes.losses != Losses::default())
     else {

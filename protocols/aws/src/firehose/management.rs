@@ -11,7 +11,7 @@ use isthmus_model::stream::Start;
 use serde_json::{Value, json};
 
 use super::error_records::{self, ACTION};
-use super::{losses, replay};
+use super::{losses, pause, replay};
 use crate::common::managed::{
     Managed, REGION, command_error, member, tags_to_remove, tags_to_set, to_base64,
 };
@@ -93,6 +93,12 @@ impl FirehoseOperations for Managed {
     fn replay(&self, from: Start) -> Pending<'_, ReplayStarted> {
         Box::pin(async move {
             replay::request(&self.call(ACTION), &self.name, from).await.map_err(command_error)
+        })
+    }
+
+    fn resume(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            pause::resume(&self.call(ACTION), &self.name).await.map_err(command_error)
         })
     }
 

@@ -4,7 +4,7 @@
 //!   Kinesis stream, or a hidden stream that `put` appends to. `schemas` describe Parquet files, and
 //!   `definitions` exports and imports both.
 //! - **Requests** are `operations`, which check `access` and make `changes`. Operators also manage
-//!   `error_records`, `replay` the source, and acknowledge `losses`.
+//!   `error_records`, `replay` the source, acknowledge `losses`, and end a `pause`.
 //! - **The `delivery`** runs on the leader, and reports its `status`. What is sent, and how, is the job
 //!   of the crate `isthmus_firehose`.
 
@@ -19,6 +19,7 @@ mod losses;
 mod management;
 mod operations;
 mod parameters;
+mod pause;
 mod put;
 mod replay;
 pub(crate) mod schemas;
@@ -53,9 +54,8 @@ pub struct FirehoseOptions {
     pub memory_bytes: u64,
     /// The size at which an error queue pauses its delivery stream.
     pub error_queue_bytes: u64,
-    /// The size of a delivery stream's undelivered direct puts at which new ones are throttled;
-    /// `None` to follow the behaviour flag.
-    pub backlog_bytes: Option<u64>,
+    /// The size of a delivery stream's undelivered direct puts at which new ones are throttled.
+    pub backlog_bytes: u64,
 }
 
 /// No destination is allowed.
@@ -65,7 +65,7 @@ impl Default for FirehoseOptions {
             sinks: Sinks::default(),
             memory_bytes: 512 << 20,
             error_queue_bytes: 256 << 20,
-            backlog_bytes: None,
+            backlog_bytes: 1 << 30,
         }
     }
 }
@@ -75,7 +75,7 @@ pub(crate) struct Firehose {
     sinks: Sinks,
     memory: delivery::Memory,
     error_queue_bytes: u64,
-    backlog_bytes: Option<u64>,
+    backlog_bytes: u64,
     catalog: Catalog,
     /// Held exclusively from reading a definition until its change is committed. Deliveries share it
     /// while they store their progress, so that none writes for a deleted delivery stream.
@@ -126,9 +126,6 @@ fn command_error(error: Error) -> CommandError {
     match error.code {
         Code::ResourceNotFound => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
-        Code::ServiceUnavailable if error.needs_upgrade => {
-            CommandError::DefinitionNeedsUpgrade(why)
-        }
         Code::ServiceUnavailable => CommandError::NotLeader,
         _ => CommandError::Invalid(why),
     }

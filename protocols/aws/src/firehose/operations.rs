@@ -5,7 +5,7 @@ use isthmus_iam::TagChange;
 use isthmus_model::Action;
 use serde_json::{Value, json};
 
-use super::access::{Requester, check, for_format, owner_access, owner_of};
+use super::access::{Requester, check, owner_access, owner_of};
 use super::catalog::DeliveryStream;
 use super::changes::Change;
 use super::definition::{Arn, Definition, Encryption, Source, key_of};
@@ -68,7 +68,7 @@ async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error
     let tag_change = TagChange { set: def.tags.clone(), removed: Vec::new() };
     requester.authorize(name, Some(&def.tags), Some(&tag_change)).await?;
     check(&mut *requester.access, Action::Configure, name).await?;
-    let destination = for_format(requester.shared, Destination::from_request(&fields.to_json())?)?;
+    let destination = Destination::from_request(&fields.to_json())?;
     requester.may_choose(name, &destination).await?;
     let (shared, author) = (requester.shared, requester.author());
     let account = requester.account;
@@ -189,7 +189,6 @@ async fn update_destination(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     check_version(&stream.def)?;
     let (shared, author) = (requester.shared, requester.author());
     let destination = stream.def.open_destination(&*shared.keys)?.updated(&fields.to_json())?;
-    let destination = for_format(shared, destination)?;
     requester.may_choose(name, &destination).await?;
     // Whoever chooses where the records go must be able to read them.
     let mut source = stream.def.source.clone();

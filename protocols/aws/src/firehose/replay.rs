@@ -1,7 +1,6 @@
 //! Requests to deliver the source again from a time. The worker starts them.
 
 use isthmus_api::firehose::ReplayStarted;
-use isthmus_broker::FORMAT_5;
 use isthmus_model::CommandError;
 use isthmus_model::stream::{Start, offset_of};
 
@@ -19,10 +18,6 @@ pub(super) async fn request(
     from: Start,
 ) -> Result<ReplayStarted, Error> {
     let (stream, shared) = (error_records::find(call, name).await?, &call.connection.shared);
-    if shared.broker.format().in_use <= FORMAT_5 {
-        let why = "a replay requires data format 6: finish the upgrade of all nodes";
-        return Err(CommandError::DefinitionNeedsUpgrade(why.into()).into());
-    }
     let source = stream.def.source_stream();
     let shards = look(shared, &stream.key, source).await?;
     let shards = shards.ok_or_else(|| no_source(source.unwrap_or_default()))?;
@@ -47,10 +42,8 @@ pub(super) async fn request(
     let stream = change.current(&stream)?;
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let mut progress = progress.ok_or(CommandError::NotLeader)?;
-    progress.rewind = stream.rewind(shared);
     progress.rewind.notes.losses.clear_since(oldest_ms);
     offsets.into_iter().for_each(|(id, offset)| progress.rewind.request_replay(id, offset));
-    *stream.activity.unstored_notes.lock() = None;
     change.write(Progress::key(&stream.key), Some(to_table(&progress))).await?;
     stream.activity.wake.notify_one();
     Ok(started)

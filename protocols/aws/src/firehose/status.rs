@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::catalog::DeliveryStream;
 use super::delivery::error_queue::ErrorStreams;
-use super::delivery::{Backlog, Notes, Watched};
+use super::delivery::{Backlog, Watched};
 use crate::common::shared::Shared;
 
 /// A failure, or the reason for error records.
@@ -33,8 +33,6 @@ pub(super) struct Activity {
     pub(super) wake: Notify,
     /// The session that appends direct puts.
     pub(super) writer: Mutex<Option<Client>>,
-    /// Only until the cluster uses data format 6.
-    pub(super) unstored_notes: Mutex<Option<Notes>>,
 }
 
 /// The part of a [`DeliveryReading`] that the task knows.
@@ -50,9 +48,6 @@ pub(super) struct Report {
     pub(super) step: Option<Step>,
     pub(super) errors: ErrorStreams,
     pub(super) error_prefix_failure: Option<String>,
-    /// See [`DatabaseStatus`].
-    pub(super) time_zone: Option<String>,
-    pub(super) replaced_identity: Option<String>,
 }
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
@@ -70,11 +65,10 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             step,
             errors,
             error_prefix_failure,
-            time_zone,
-            replaced_identity,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
         let losses = stream.rewind(shared).notes.losses;
+        let pause_reason = stream.destination.pause_reason().map(str::to_owned);
         let buffering = stream.destination.buffering();
         DeliveryReading {
             vhost: stream.key.vhost.to_string(),
@@ -85,7 +79,8 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             target: stream.destination.target(),
             buffer_bytes: buffering.bytes as u64,
             buffer_seconds: buffering.interval.as_secs(),
-            state: if is_paused { DeliveryState::Paused } else { state },
+            state: if is_paused || pause_reason.is_some() { DeliveryState::Paused } else { state },
+            pause_reason,
             lag: backlog.records,
             lag_bytes: backlog.bytes,
             lag_bytes_max: stream.backlog_bytes_max(shared),
@@ -103,11 +98,8 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
                 prefix_error: error_prefix_failure
                     .filter(|_| errors.open.is_some() && !stream.destination.queues_errors()),
             },
-            database: stream.destination.mapping_name().map(|mapping| DatabaseStatus {
-                mapping: mapping.to_owned(),
+            database: (stream.destination.kind() == "postgresql").then(|| DatabaseStatus {
                 upserts: stream.destination.upserts(),
-                time_zone,
-                replaced_identity,
                 last_rollback_at: losses.last_rollback_ms,
                 reloaded_records: losses.reloaded,
                 missing_records: losses.expired + losses.redriven,

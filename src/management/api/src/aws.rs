@@ -220,6 +220,8 @@ pub trait FirehoseOperations: Send + Sync {
     fn redrive(&self) -> Pending<'_, ErrorRecordCount>;
     /// Delivers the source again from a time, or from its beginning.
     fn replay(&self, from: Start) -> Pending<'_, ReplayStarted>;
+    /// Ends the pause that an upgrade or an import has begun.
+    fn resume(&self) -> Pending<'_, ()>;
     /// Ends the findings about records that the destination lacks.
     fn acknowledge_losses(&self) -> Pending<'_, ()>;
     fn purge_errors(&self) -> Pending<'_, ()>;

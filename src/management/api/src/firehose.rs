@@ -33,7 +33,7 @@ pub enum DeliveryState {
     Retrying,
     /// Nothing can be sent until somebody fixes a permission, a setting or the source.
     Failed,
-    /// The broker was restored from a backup, and waits for an operator.
+    /// It waits for an operator, because of its `pause_reason` or a restore from a backup.
     Paused,
 }
 
@@ -69,6 +69,8 @@ pub struct DeliveryReading {
     /// How long the source keeps records. Undelivered direct puts do not expire.
     pub retention_seconds: Option<u64>,
     pub state: DeliveryState,
+    /// Why an upgrade or an import has paused it.
+    pub pause_reason: Option<String>,
     /// Records that are not delivered yet.
     pub lag: u64,
     /// About how many bytes they have.
@@ -103,16 +105,9 @@ pub struct DeliveryReading {
 /// The state of a PostgreSQL destination. Its losses stay until they are acknowledged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseStatus {
-    /// How records become rows: `standard` or `legacy`.
-    pub mapping: String,
     /// Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows.
     #[serde(default)]
     pub upserts: bool,
-    /// The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it.
-    pub time_zone: Option<String>,
-    /// An identity column for which an inherited legacy mapping ignores the records' values.
-    #[serde(default)]
-    pub replaced_identity: Option<String>,
     /// When the broker last found that the database had lost committed records.
     pub last_rollback_at: Option<u64>,
     /// The records that were reloaded then.

@@ -108,6 +108,11 @@ pub enum StreamsCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
+    /// Resume a delivery stream that an upgrade or an import has paused
+    Resume {
+        /// The delivery stream name
+        name: String,
+    },
     /// Acknowledge the records that the destination may lack, which ends their finding
     AcknowledgeLosses {
         /// The delivery stream name
@@ -229,6 +234,10 @@ pub(super) fn streams(
                 }
             }
         }
+        StreamsCommand::Resume { name } => {
+            broker.post(&path(name, "/resume"), &json!({}))?;
+            format!("delivery stream {name} resumed")
+        }
         StreamsCommand::AcknowledgeLosses { name } => {
             broker.delete(&path(name, "/losses"))?;
             format!("losses of {name} acknowledged")
@@ -325,6 +334,7 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     show_field("virtual host", &stream.vhost);
     show_field("ARN", &stream.arn);
     show_field("state", &stream.state);
+    show_field("paused because", &stream.pause_reason);
     show_field("waiting for", &stream.waiting_for);
     show_field("source", &source(stream));
     show_field("destination type", &stream.destination);
@@ -351,7 +361,6 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     show_field("skipped records", &stream.counts.skipped);
     show_field("lost records", &stream.counts.lost);
     if let Some(database) = &stream.database {
-        show_field("mapping", &database.mapping);
         show_field("reloaded records", &stream.counts.reloaded);
         show_field("last rollback", &time(database.last_rollback_at));
         show_field("missing records", &database.missing_records);

@@ -38,32 +38,18 @@ impl<'a> Delivery<'a> {
         settings: &'a Settings,
         plan: Plan,
         on_failure: &'a (dyn Fn(&str) + Sync),
-    ) -> Result<Delivery<'a>, Invalid> {
+    ) -> Delivery<'a> {
         let pause_max = match settings.target {
             Target::HttpEndpoint(_) => http_endpoint::PAUSE_MAX,
             _ => PAUSE_MAX,
         };
         let retries =
             Retries::new(on_failure, retry_duration(settings, &plan), plan.failing_for, pause_max);
-        let queues_errors = match &plan.error_queue {
-            Some(queue) => settings.bucket.queues_errors || queue.has_backlog(),
-            None if settings.bucket.queues_errors => {
-                return Err(Invalid("The error queue requires data format 5".into()));
-            }
-            None => false,
-        };
+        let has_backlog = plan.error_queue.as_ref().is_some_and(|queue| queue.has_backlog());
+        let queues_errors = settings.bucket.queues_errors || has_backlog;
         let (plan, outcome) = (Arc::new(plan), Outcome::default());
         let numbering = settings.processors.numbering();
-        Ok(Delivery {
-            sinks,
-            settings,
-            plan,
-            on_failure,
-            retries,
-            outcome,
-            queues_errors,
-            numbering,
-        })
+        Delivery { sinks, settings, plan, on_failure, retries, outcome, queues_errors, numbering }
     }
 
     pub(crate) fn begin(&self, step: Step) {

@@ -8,13 +8,15 @@ use serde_json::{Map, Value, json};
 use crate::Invalid;
 use crate::settings::shapes::{self, Shape};
 use crate::settings::{Buffering, Kind, Settings, Target, enabled, text};
-use crate::targets::sql::options::{LoadOptions, Mapping};
+use crate::targets::sql::options::LoadOptions;
 
 /// Stands for a secret that is stored elsewhere.
 const MASK: &str = "********";
 
-/// The member of a stored destination that records the standard mapping. It is outside the
-/// configuration, because tools compare a description with what they have sent.
+/// Members of a stored destination. They are outside the configuration, because tools compare a
+/// description with what they have sent.
+const PAUSED: &str = "Paused";
+/// Release 0.5 needs this one to load PostgreSQL as this release does.
 const MAPPING: &str = "PostgreSqlMapping";
 
 /// How the names of the API's members begin. `S3` is the older form of `ExtendedS3`.
@@ -70,6 +72,7 @@ pub struct Destination {
     /// The `…DestinationConfiguration`, with defaults and the secret.
     config: Arc<Value>,
     pub(crate) settings: Arc<Settings>,
+    pause_reason: Option<Arc<str>>,
 }
 
 /// The configuration has a secret.
@@ -102,19 +105,35 @@ impl Destination {
         if wants_large_objects {
             config.entry("BufferingHints").or_insert(json!({ "SizeInMBs": 128 }));
         }
-        Destination::new(kind, path, &config.into(), Some(Mapping::Standard))
+        Destination::new(kind, path, &config.into())
     }
 
-    fn new(
-        kind: Kind,
-        path: &str,
-        config: &Value,
-        mapping: Option<Mapping>,
-    ) -> Result<Destination, Invalid> {
+    fn new(kind: Kind, path: &str, config: &Value) -> Result<Destination, Invalid> {
         let config = kind.shape().complete(config, path)?;
-        let settings =
-            Settings::read(kind, &config, mapping).map_err(|why| Invalid::of(path, why))?;
-        Ok(Destination { kind, config: Arc::new(config), settings: Arc::new(settings) })
+        let settings = Settings::read(kind, &config).map_err(|why| Invalid::of(path, why))?;
+        Ok(Destination {
+            kind,
+            config: Arc::new(config),
+            settings: Arc::new(settings),
+            pause_reason: None,
+        })
+    }
+
+    /// A pause waits for consent to PostgreSQL's mapping, which the option `MAPPING` also gives.
+    fn paused(self, reason: Option<&str>) -> Destination {
+        let lacks_consent = self.load_options().is_some_and(|options| !options.names_mapping);
+        Destination { pause_reason: reason.filter(|_| lacks_consent).map(Arc::from), ..self }
+    }
+
+    /// The same without a pause.
+    #[must_use]
+    pub fn resumed(self) -> Destination {
+        self.paused(None)
+    }
+
+    /// Why nothing may be delivered to it until an operator resumes it.
+    pub fn pause_reason(&self) -> Option<&str> {
+        self.pause_reason.as_deref()
     }
 
     /// Applies the input of `UpdateDestination`. What it leaves out is kept, unless it changes the
@@ -143,15 +162,7 @@ impl Destination {
                 return Err(Invalid::of(path, fix));
             }
         }
-        Destination::new(kind, path, &config, self.mapping().or(Some(Mapping::Standard)))
-    }
-
-    /// The same with the legacy mapping for PostgreSQL, unless its options need the standard one.
-    ///
-    /// # Errors
-    /// As [`Destination::from_request`].
-    pub fn with_oldest_mapping(&self) -> Result<Destination, Invalid> {
-        Destination::new(self.kind, self.kind.name(), &self.config, None)
+        Ok(Destination::new(kind, path, &config)?.paused(self.pause_reason()))
     }
 
     fn load_options(&self) -> Option<&LoadOptions> {
@@ -161,26 +172,14 @@ impl Destination {
         }
     }
 
-    fn mapping(&self) -> Option<Mapping> {
-        self.load_options().map(|options| options.mapping)
-    }
-
-    /// `standard` or `legacy`, for PostgreSQL.
-    pub fn mapping_name(&self) -> Option<&'static str> {
-        self.mapping().map(|mapping| match mapping {
-            Mapping::Standard => "standard",
-            Mapping::Legacy => "legacy",
-        })
-    }
-
     /// Whether it updates PostgreSQL's rows, so that the order of records matters.
     pub fn upserts(&self) -> bool {
         self.load_options().is_some_and(LoadOptions::upserts)
     }
 
-    /// Whether nodes without data format 6 would refuse or misread it.
-    pub fn needs_format_6(&self) -> bool {
-        self.load_options().is_some_and(|it| it.names_mapping || it.mapping == Mapping::Standard)
+    /// Whether it has PostgreSQL's option `TIMEZONE`.
+    pub fn names_time_zone(&self) -> bool {
+        self.load_options().is_some_and(|options| options.time_zone.is_some())
     }
 
     /// The members of a `DestinationDescription`, except its id. As at AWS, it has Splunk's token.
@@ -215,7 +214,9 @@ impl Destination {
         let (config, secrets) = self.masked();
         let name = format!("{}DestinationConfiguration", self.kind.name());
         let mut settings = json!({ name: config });
-        if self.mapping() == Some(Mapping::Standard) {
+        if let Some(reason) = self.pause_reason() {
+            settings[PAUSED] = reason.into();
+        } else if self.load_options().is_some() {
             settings[MAPPING] = "standard".into();
         }
         Stored { settings: settings.to_string(), secrets }
@@ -229,7 +230,8 @@ impl Destination {
         Destination::imported(settings, secrets, None)
     }
 
-    /// As [`Destination::from_stored`], but keeps the mapping of `old` unless `settings` have one.
+    /// As [`Destination::from_stored`], but it replaces `old`. Definitions can be imported at every
+    /// start, so an import never ends a pause, and begins one only if it changes the destination.
     ///
     /// # Errors
     /// If `settings` are not valid.
@@ -245,13 +247,17 @@ impl Destination {
         if let (Some(place), Some(secret)) = (place.filter(|it| text(it).contains(MASK)), secrets) {
             *place = secret.into();
         }
-        let mapping = match &request[MAPPING] {
-            Value::Null => old.and_then(Destination::mapping),
-            name if name == "standard" => Some(Mapping::Standard),
-            name if name == "legacy" => Some(Mapping::Legacy),
-            _ => return Err(Invalid::of(MAPPING, "expected standard or legacy")),
+        if !request[MAPPING].is_null() && request[MAPPING] != "standard" {
+            return Err(Invalid::of(MAPPING, "expected standard"));
+        }
+        let given = match &request[PAUSED] {
+            Value::Null => None,
+            Value::String(reason) => Some(reason.as_str()),
+            _ => return Err(Invalid::of(PAUSED, "expected a text with the reason")),
         };
-        Destination::new(kind, path, &config, mapping)
+        let new = Destination::new(kind, path, &config)?;
+        let is_changed = old.is_none_or(|old| old.masked().0 != new.masked().0);
+        Ok(new.paused(old.and_then(Destination::pause_reason).or(given.filter(|_| is_changed))))
     }
 
     /// The configuration without the secret, and the secret.
@@ -322,18 +328,6 @@ impl Destination {
     /// Whether its error records stay in the error queue, rather than go to an error prefix.
     pub fn queues_errors(&self) -> bool {
         self.settings.bucket.queues_errors
-    }
-
-    /// The feature that nodes without data format 5 cannot read, if it uses one.
-    pub fn format_5_feature(&self) -> Option<&'static str> {
-        if self.queues_errors() {
-            Some("the error queue")
-        } else if self.settings.processors.query.as_ref().is_some_and(|it| it.needs_format_5) {
-            Some("this MetadataExtractionQuery")
-        } else {
-            let lacks_role = text(&self.config.get("S3Configuration")?["RoleARN"]).is_empty();
-            lacks_role.then_some("an S3Configuration without RoleARN")
-        }
     }
 
     /// The ARN of the function that transforms its records.

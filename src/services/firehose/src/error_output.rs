@@ -54,7 +54,8 @@ pub(crate) async fn write_unprocessed(delivery: &mut Delivery<'_>, mut errors: V
                 continue;
             }
         }
-        let queue = delivery.plan.error_queue.as_deref().expect("`queues_errors` implies a queue");
+        let queue =
+            delivery.plan.error_queue.as_deref().expect("only an export has no error queue");
         append(delivery, queue, errors).await;
     }
     delivery.begin(Step::Destination);
@@ -62,10 +63,6 @@ pub(crate) async fn write_unprocessed(delivery: &mut Delivery<'_>, mut errors: V
 
 /// Uploads an object about failed records. Returns false if they must go to the queue instead.
 pub(crate) async fn upload(delivery: &mut Delivery<'_>, object: &Object) -> bool {
-    if delivery.plan.error_queue.is_none() {
-        s3::put(delivery, object).await;
-        return true;
-    }
     let mut attempts = 1;
     while let Err(failure) = s3::put_once(delivery, object).await {
         if failure.is_refusal || attempts == UPLOAD_ATTEMPTS {

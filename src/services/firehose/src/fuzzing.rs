@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::Response;
 use isthmus_outbound::aws::kpl;
+use jiff::tz::TimeZone;
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
@@ -17,8 +18,8 @@ use crate::settings::Kind;
 use crate::targets::search;
 use crate::targets::sql::batch::Writer;
 use crate::targets::sql::column::Column;
-use crate::targets::sql::options::{LoadOptions, Mapping};
-use crate::targets::sql::rows::tokens;
+use crate::targets::sql::command::tokens;
+use crate::targets::sql::options::LoadOptions;
 use crate::targets::sql::time::TimeColumn;
 use crate::targets::sql::triggers::Triggers;
 use crate::{Destination, Plan, QueuedRecord, Record, TableSchema};
@@ -61,7 +62,8 @@ pub fn parse(bytes: &[u8]) {
 
 /// Random bytes are rarely options, so `data` is also read in each format.
 fn load_rows(setting: &str, data: &[u8]) {
-    let time = Some(TimeColumn { unit: None, ignores_offset: true });
+    let zone = (data.len() % 3 == 1).then_some(TimeZone::fixed(jiff::tz::offset(1)));
+    let time = Some(TimeColumn { unit: None, zone, ignores_offset: true });
     let triggers = Triggers { exist: data.len().is_multiple_of(2), may_route: false };
     let kinds = [("a", false, false), ("b", false, true), ("c", true, false), ("d", true, true)];
     let columns = kinds.map(|(name, is_array, is_json)| Column {
@@ -70,15 +72,12 @@ fn load_rows(setting: &str, data: &[u8]) {
         is_json,
         has_default: is_json,
         is_identity: is_array,
-        time,
+        time: time.clone(),
     });
     for options in [setting, "", "csv", "json 'auto'", "json 'auto' on conflict (a) do update"] {
-        for mapping in [Mapping::Standard, Mapping::Legacy] {
-            let options = tokens(options).and_then(|it| LoadOptions::of(&it, Some(mapping)));
-            let Ok(options) = options else { continue };
-            let writer = Writer::new(&["t".into()], &options, columns.to_vec(), triggers);
-            writer.statement(&Vec::from_iter(writer.prepare(0, data)));
-        }
+        let Ok(options) = tokens(options).and_then(|it| LoadOptions::of(&it)) else { continue };
+        let writer = Writer::new(&["t".into()], &options, columns.to_vec(), triggers);
+        writer.statement(&Vec::from_iter(writer.prepare(0, data)));
     }
 }
 

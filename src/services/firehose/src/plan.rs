@@ -41,7 +41,7 @@ pub struct Plan {
     pub records: Vec<Record>,
     /// One for each record after [`Plan::decode_queued`], and otherwise empty.
     pub queued: Vec<QueuedRecord>,
-    /// `None` while some nodes cannot read it; the error prefix is then retried without a limit.
+    /// `None` only for [`Sinks::export_errors`](crate::Sinks::export_errors).
     pub error_queue: Option<Arc<dyn ErrorQueue>>,
     /// Whether an earlier run may have delivered some of its records, or queued them as errors.
     pub is_repeat: bool,

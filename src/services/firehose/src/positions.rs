@@ -105,8 +105,4 @@ pub struct DatabaseState {
     pub tables: Option<TableIds>,
     /// The schema of the offsets table, if that exists.
     pub schema: Option<String>,
-    /// The zone in which it reads times without one, unless that is UTC or was chosen explicitly.
-    pub time_zone: Option<String>,
-    /// An identity column whose values an inherited legacy mapping has replaced in this delivery.
-    pub replaced_identity: Option<String>,
 }

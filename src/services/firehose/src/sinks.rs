@@ -201,7 +201,7 @@ impl Sinks {
             if let Some(table) = destination.table().filter(|_| plan.schema.is_none()) {
                 return Err(Invalid(format!("There is no table schema {table}; create it")));
             }
-            Delivery::new(self, &destination.settings, plan, on_failure)?.run().await
+            Delivery::new(self, &destination.settings, plan, on_failure).run().await
         })
     }
 
@@ -218,14 +218,9 @@ impl Sinks {
     ) -> BoxFuture<'a, Result<(), Invalid>> {
         Box::pin(async move {
             self.check(destination)?;
-            let delivery = Delivery::new(self, &destination.settings, plan, &|_| ())?;
+            let delivery = Delivery::new(self, &destination.settings, plan, &|_| ());
             error_output::export(&delivery).await
         })
-    }
-
-    /// Whether S3 storage is configured.
-    pub fn has_s3(&self) -> bool {
-        self.s3.is_some()
     }
 
     pub(crate) fn s3(&self) -> Result<&Service, Invalid> {

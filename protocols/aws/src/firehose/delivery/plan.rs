@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use isthmus_broker::{Client, FORMAT_6, Settings};
+use isthmus_broker::{Client, Settings};
 use isthmus_firehose::{Destination, Record};
 use isthmus_model::stream::{Offset, Start};
 use isthmus_model::timeline::StreamHistory;
@@ -11,7 +11,6 @@ use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind};
 use serde::{Deserialize, Serialize};
 
 use super::backlog::ShardState;
-use crate::common::shared::Shared;
 use crate::firehose::definition::{from_table, key_of};
 
 /// What the names of the settings begin with.
@@ -62,15 +61,14 @@ pub(in crate::firehose) struct Plan {
     /// The table's schema at that time.
     pub(super) schema: Option<serde_json::Value>,
     pub(super) ranges: Vec<Range>,
-    /// See [`isthmus_firehose::Plan::object_span_ms`]. The plans of earlier releases have none.
+    /// See [`isthmus_firehose::Plan::object_span_ms`]. Plans from before data format 6 have none.
     #[serde(default)]
     pub(super) object_span_ms: Option<u64>,
 }
 
-/// The object span of a new plan. `None` while an older leader could repeat it with other objects.
-pub(super) fn object_span_ms(shared: &Shared, destination: &Destination) -> Option<u64> {
-    let interval_ms = destination.buffering().interval.as_millis() as u64;
-    (shared.broker.format().in_use >= FORMAT_6).then_some(interval_ms + SPAN_SLACK_MS)
+/// The object span of a new plan.
+pub(super) fn object_span_ms(destination: &Destination) -> u64 {
+    destination.buffering().interval.as_millis() as u64 + SPAN_SLACK_MS
 }
 
 impl Plan {

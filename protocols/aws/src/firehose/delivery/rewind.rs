@@ -43,7 +43,7 @@ pub(in crate::firehose) struct Rewind {
     pub(in crate::firehose) notes: Notes,
 }
 
-/// The part of a [`Rewind`] that is stored only with data format 6.
+/// What was noticed about the destination, beside its positions.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::firehose) struct Notes {
@@ -55,7 +55,7 @@ pub(in crate::firehose) struct Notes {
 }
 
 impl Notes {
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         *self == Notes::default()
     }
 }
@@ -259,7 +259,7 @@ impl Rewind {
         let found = &state.positions;
         let by_id = BTreeMap::from_iter(shards.iter().map(|shard| (shard.id.0, shard)));
         let (epoch, mut reload) = (self.epoch(), Reload::default());
-        // The replay of 0.4.0: someone has deleted the positions, and reset the offset.
+        // A replay by hand: someone has deleted the positions, and reset the offset.
         let is_reset = |loaded: &Loaded| {
             loaded.last.epoch == epoch
                 && by_id.get(&loaded.queue).is_some_and(|it| it.stored <= Some(loaded.last.offset))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isthmus_api::firehose::DeliveryState;
 use isthmus_aws_mapping::sequence::Position;
-use isthmus_broker::{Client, FORMAT_5, FORMAT_6, RestorePause, Unrestricted};
+use isthmus_broker::{Client, RestorePause, Unrestricted};
 use isthmus_firehose::{
     self as sinks, Destination, ErrorQueue, Outcome, Record, Step, TableSchema,
 };
@@ -99,7 +99,7 @@ struct Delivery {
     /// The version of the delivery stream when it began.
     version: u64,
     records: Vec<Record>,
-    error_queue: Option<Arc<dyn ErrorQueue>>,
+    error_queue: Arc<dyn ErrorQueue>,
     is_repeat: bool,
     is_rewound: bool,
 }
@@ -173,8 +173,6 @@ impl Worker {
             (self.failing_at, self.retry_at, self.pause) = (None, Instant::now(), PAUSES.0);
             self.export_at = self.retry_at;
             self.checks = DatabaseChecks::new();
-            let mut report = current.activity.report.lock();
-            (report.time_zone, report.replaced_identity) = (None, None);
         }
         self.stream = current;
         true
@@ -200,7 +198,7 @@ impl Worker {
         }
         let ((mut shards, backlog), is_paused) = (looked?, RestorePause::of(&settings).is_some());
         drop(settings);
-        if is_paused {
+        if is_paused || self.stream.destination.pause_reason().is_some() {
             return Ok(SLEEP_MAX);
         }
         let sealed = errors.sealed.as_slice();
@@ -413,12 +411,6 @@ impl Worker {
             &outcome
         {
             self.note_database(&target, state).await?;
-            self.stream
-                .activity
-                .report
-                .lock()
-                .replaced_identity
-                .clone_from(&state.replaced_identity);
             if state.is_behind {
                 return self.reload(&target, state).await.map(|()| Duration::ZERO);
             }
@@ -460,7 +452,7 @@ impl Worker {
             s3: is_s3.then(|| def.destination.clone()),
             schema: schemas::of_destination(shared, &key.vhost, &destination)?,
             ranges: self.cursors.ranges(shards),
-            object_span_ms: plan::object_span_ms(shared, &destination),
+            object_span_ms: Some(plan::object_span_ms(&destination)),
         };
         Ok((plan, destination))
     }
@@ -504,7 +496,7 @@ impl Worker {
 
     /// Sends the records, with retries. `None` if that was cancelled, to free its memory, because the
     /// destination was updated or a replay was requested, or because the error queue was purged
-    /// during its redrive or has become available through an upgrade.
+    /// during its redrive.
     async fn send(
         &mut self,
         Delivery {
@@ -527,7 +519,6 @@ impl Worker {
             position.map(|position| position.to_string()).unwrap_or_default()
         });
         let activity = Arc::clone(&stream.activity);
-        let lacks_queue = error_queue.is_none();
         let mut job = sinks::Plan {
             name: stream.key.name.to_string(),
             arn: stream.arn(&shared),
@@ -542,7 +533,7 @@ impl Worker {
             schema: schema.transpose()?.map(Arc::new),
             records,
             queued: Vec::new(),
-            error_queue,
+            error_queue: Some(error_queue),
             is_repeat,
             is_rewound,
             on_step: Some(Arc::new(move |step| activity.report.lock().step = Some(step))),
@@ -581,9 +572,8 @@ impl Worker {
                 None => self.stream.def.version != version,
             };
             let is_purged = is_redrive && stream.activity.report.lock().errors.sealed.is_none();
-            let is_upgraded = lacks_queue && shared.broker.format().in_use >= FORMAT_5;
             let is_replayed = || self.rewind().replay_replaces(Some(&plan));
-            if is_purged || (failures > 0 && (is_outdated || is_upgraded || is_replayed())) {
+            if is_purged || (failures > 0 && (is_outdated || is_replayed())) {
                 return Ok(None);
             }
         }
@@ -671,11 +661,7 @@ impl Worker {
         let source = self.stream.def.source_stream().map(str::to_owned);
         let mut progress = Progress { source, plan: self.plan.clone(), rewind: self.rewind() };
         edit(&mut progress);
-        let is_older = self.shared.broker.format().in_use < FORMAT_6;
-        let unstored = is_older.then(|| std::mem::take(&mut progress.rewind.notes));
-        operator.set(Progress::key(key), Some(to_table(&progress))).await.map_err(refusal)?;
-        *self.stream.activity.unstored_notes.lock() = unstored.filter(|notes| !notes.is_empty());
-        Ok(())
+        operator.set(Progress::key(key), Some(to_table(&progress))).await.map_err(refusal)
     }
 }
 

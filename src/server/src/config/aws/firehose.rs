@@ -15,8 +15,7 @@ settings! {
     /// Amazon Data Firehose: see docs/reference/firehose.md.
     struct Firehose in "aws.firehose" {
         /// The S3-compatible storage, like "https://s3.eu-west-1.amazonaws.com" or
-        /// "http://minio:9000". If empty, only destinations without a bucket can be used, and
-        /// only with the behaviour flag `firehose-without-s3`.
+        /// "http://minio:9000". If empty, only destinations without a bucket can be used.
         s3_endpoint: Url = "";
         /// The region of that endpoint, and of the one for Lambda.
         region: String = "us-east-1";
@@ -42,8 +41,8 @@ settings! {
         memory_bytes: ByteSize = "512 MiB", range("16 MiB"..="64 GiB");
         /// The size limit of each delivery stream's direct puts. When the undelivered ones reach
         /// it, new puts are throttled. Delivered ones are kept for 24 hours, as far as they fit.
-        /// "auto" is 1 GiB with the behaviour flag pipeline-defaults, and no limit without it.
-        backlog_bytes: AutoSize = "auto", auto_or("1 MiB"..="1024 TiB");
+        /// "auto" selects the default.
+        backlog_bytes: AutoSize = "1 GiB", auto_or("1 MiB"..="1024 TiB");
         /// The size limit of each delivery stream's error queue. While that is full, new records
         /// wait in their source.
         error_queue_bytes: ByteSize = "256 MiB", range("1 MiB"..="64 GiB");
@@ -53,6 +52,13 @@ settings! {
         /// Functions that run behind AWS's Runtime Interface Emulator, by name, like
         /// { resize = "http://resize:8080" }. See docs/guides/local-functions.md.
         lambda_emulators as "lambda.emulators": Emulators = {};
+    }
+}
+
+impl Firehose {
+    /// `backlog_bytes`, with "auto" resolved.
+    pub(crate) fn backlog_limit(&self) -> u64 {
+        self.backlog_bytes.0.unwrap_or(ByteSize::gib(1)).0
     }
 }
 

@@ -178,3 +178,39 @@ fn only_what_the_operator_allows_passes() {
     }
     assert!(Sinks::default().check(&create("S3", &json!({})).expect("valid")).is_err());
 }
+
+fn with_options(options: &str) -> Value {
+    json!({"CopyCommand": {"DataTableName": "t", "CopyOptions": options}})
+}
+
+#[test]
+fn the_only_mapping_is_the_standard_one() {
+    let with = |options| create("Redshift", &with_options(options));
+    let stored = with("MAPPING 'standard'").expect("valid").stored().settings;
+    assert!(stored.contains(r#""PostgreSqlMapping":"standard""#), "{stored}");
+    assert!(with("MAPPING 'legacy'").expect_err("removed").0.contains("TIMEZONE 'NAME'"));
+    assert!(with("TIMEZONE 'Nowhere'").expect_err("unknown").0.contains("time zone database"));
+}
+
+#[test]
+fn a_pause_lasts_until_the_operator_agrees() {
+    let running = create("Redshift", &with_options("CSV")).expect("valid");
+    let plain = running.stored().settings;
+    let pausing = plain.replace(r#""PostgreSqlMapping":"standard""#, r#""Paused":"Why.""#);
+    let import = |settings: &str, old| Destination::imported(settings, None, old).expect("valid");
+    let paused = import(&pausing, None);
+    let update = |options| {
+        paused.updated(&json!({"RedshiftDestinationUpdate": with_options(options)})).expect("valid")
+    };
+    for (destination, reason) in [
+        (import(&plain, Some(&paused)), Some("Why.")),
+        (import(&pausing, Some(&running)), None),
+        (import(&pausing.replace("CSV", "JSON 'auto'"), Some(&running)), Some("Why.")),
+        (update("JSON 'auto'"), Some("Why.")),
+        (update("CSV MAPPING 'standard'"), None),
+    ] {
+        assert_eq!(destination.pause_reason(), reason);
+        assert_eq!(destination.stored().settings.contains(MAPPING), reason.is_none());
+    }
+    assert_eq!(paused.resumed().stored().settings, plain);
+}

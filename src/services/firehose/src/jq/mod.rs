@@ -44,8 +44,6 @@ enum Step {
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     keys: Vec<(String, Vec<Step>)>,
-    /// Whether it has syntax that nodes without data format 5 cannot parse.
-    pub(crate) needs_format_5: bool,
 }
 
 impl Query {
@@ -246,16 +244,6 @@ mod tests {
         }
         let nested = format!(": {}.k{}", "(".repeat(2_000), ")".repeat(2_000));
         assert!(evaluated(&nested).expect_err("too deep").contains("position"));
-    }
-
-    #[test]
-    fn only_newer_syntax_needs_format_5() {
-        let needs = |text| Query::parse(&format!("{{k: {text}}}")).expect("valid").needs_format_5;
-        assert!(!needs(r#"(.a[0] // "x" // -1) / 2 | floor | strftime("%Y")"#));
-        for text in [".a // .b", ".a // (1)", ". + .", "1", "(.a).b", "mktime // 1", ".a // 4 / 2"]
-        {
-            assert!(needs(text), "{text}");
-        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ const SUPPORTED: &str = "supported is an object such as {id: .a.b, day: .time | 
     up to 16 calls of sub without look-around or backreferences";
 
 pub(super) fn parse(text: &str) -> Result<Query, String> {
-    let mut parser = Parser { rest: text, depth: 0, regexes: 0, needs_format_5: false };
+    let mut parser = Parser { rest: text, depth: 0, regexes: 0 };
     let Some(keys) = parser.object().filter(|_| parser.rest.trim().is_empty()) else {
         let at = text.len() - parser.rest.trim_start().len() + 1;
         return Err(format!("unsupported syntax at position {at}; {SUPPORTED}"));
@@ -27,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Query, String> {
     if keys.iter().map(|(_, steps)| count(steps)).sum::<usize>() > STEPS_MAX {
         return Err(format!("the query has more than {STEPS_MAX} steps"));
     }
-    Ok(Query { keys, needs_format_5: parser.needs_format_5 })
+    Ok(Query { keys })
 }
 
 fn count(steps: &[Step]) -> usize {
@@ -50,7 +50,6 @@ struct Parser<'q> {
     rest: &'q str,
     depth: usize,
     regexes: usize,
-    needs_format_5: bool,
 }
 
 impl<'q> Parser<'q> {
@@ -125,10 +124,7 @@ impl<'q> Parser<'q> {
     fn alternatives(&mut self) -> Option<Vec<Step>> {
         let mut operands = vec![self.sum()?];
         while self.eat("//") {
-            let needs_format_5 = self.needs_format_5 || self.rest.trim_start().starts_with('(');
-            let operand = self.sum()?;
-            self.needs_format_5 = needs_format_5 || !matches!(operand[..], [Step::Literal(_)]);
-            operands.push(operand);
+            operands.push(self.sum()?);
         }
         Some(combine(operands, Step::Alternatives))
     }
@@ -136,7 +132,6 @@ impl<'q> Parser<'q> {
     fn sum(&mut self) -> Option<Vec<Step>> {
         let mut operands = vec![self.quotient()?];
         while self.eat("+") {
-            self.needs_format_5 = true;
             operands.push(self.quotient()?);
         }
         Some(combine(operands, Step::Sum))
@@ -166,15 +161,12 @@ impl<'q> Parser<'q> {
             };
             vec![function]
         } else {
-            self.needs_format_5 = true;
             match self.eat("\"") {
                 true => self.interpolated()?,
                 false => vec![Step::Literal(Value::Number(self.number()?))],
             }
         };
-        let count = steps.len();
         self.path(&mut steps)?;
-        self.needs_format_5 |= steps.len() > count;
         Some(steps)
     }
 
@@ -219,13 +211,6 @@ impl<'q> Parser<'q> {
             "floor" => Step::Floor,
             "ascii_downcase" => Step::Downcase,
             "ascii_upcase" => Step::Upcase,
-            name => return self.format_5_function(name),
-        })
-    }
-
-    fn format_5_function(&mut self, name: &str) -> Option<Step> {
-        self.needs_format_5 = true;
-        Some(match name {
             "strptime" => Step::Strptime(Format::parse(&self.argument(")")?)?),
             "mktime" => Step::Mktime,
             "split" => Step::Split(self.argument(")")?),

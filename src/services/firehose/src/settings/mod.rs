@@ -18,7 +18,6 @@ use crate::targets::http_endpoint::HttpEndpoint;
 use crate::targets::search::Search;
 use crate::targets::splunk::Splunk;
 use crate::targets::sql::Database;
-use crate::targets::sql::options::Mapping;
 
 /// When a delivery is due: whichever limit is reached first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,11 +77,7 @@ pub(crate) fn enabled(section: &Value) -> Option<&Value> {
 }
 
 impl Settings {
-    pub(crate) fn read(
-        kind: Kind,
-        config: &Value,
-        mapping: Option<Mapping>,
-    ) -> Result<Settings, Invalid> {
+    pub(crate) fn read(kind: Kind, config: &Value) -> Result<Settings, Invalid> {
         if enabled(&config["SecretsManagerConfiguration"]).is_some() {
             let fix = "Secrets Manager is not supported; give the secret in the destination itself";
             return Err(Invalid::of("SecretsManagerConfiguration", fix));
@@ -110,7 +105,7 @@ impl Settings {
             }
             Kind::HttpEndpoint => Target::HttpEndpoint(HttpEndpoint::read(config)?),
             Kind::Splunk => Target::Splunk(Splunk::read(config)?),
-            Kind::Redshift => Target::Database(Arc::new(Database::read(config, &bucket, mapping)?)),
+            Kind::Redshift => Target::Database(Arc::new(Database::read(config, &bucket)?)),
             Kind::Elasticsearch | Kind::OpenSearch => {
                 Target::Search(Arc::new(Search::read(kind, config)?))
             }

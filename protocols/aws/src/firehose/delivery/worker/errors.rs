@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_api::firehose::DeliveryState;
-use isthmus_broker::FORMAT_5;
 use isthmus_firehose::{self as sinks, ErrorQueue};
 use tokio::time::Instant;
 
@@ -55,11 +54,8 @@ impl Worker {
     pub(super) async fn error_writer(
         &mut self,
         may_be_queued: bool,
-    ) -> Result<Option<Arc<dyn ErrorQueue>>, Error> {
+    ) -> Result<Arc<dyn ErrorQueue>, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
-        if shared.broker.format().in_use < FORMAT_5 {
-            return Ok(None);
-        }
         let errors = self.look_at_errors().await?;
         self.may_have_errors = true;
         let mut stored = HashSet::new();
@@ -72,7 +68,7 @@ impl Worker {
         } else {
             self.errors_before_plan = errors.all().map(|it| (it.id, it.next)).collect();
         }
-        Ok(Some(Arc::new(Writer { shared, stream, has_backlog: errors.open.is_some(), stored })))
+        Ok(Arc::new(Writer { shared, stream, has_backlog: errors.open.is_some(), stored }))
     }
 
     /// Moves queued records to the error prefix, if there is one. Returns when to continue.

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_broker::FORMAT_6;
 use isthmus_firehose::{DatabaseState, Redriven};
 use tokio::time::{Instant, timeout};
 
@@ -82,13 +81,12 @@ impl Worker {
         Ok(true)
     }
 
-    /// Reports the time zone of the database `target`, and a table that has replaced the loaded one.
+    /// Reports a table of the database `target` that has replaced the loaded one.
     pub(super) async fn note_database(
         &self,
         target: &str,
         state: &DatabaseState,
     ) -> Result<(), Error> {
-        self.stream.activity.report.lock().time_zone.clone_from(&state.time_zone);
         let rewind = self.rewind();
         let Some(tables) = state.tables.filter(|it| Some(*it) != rewind.tables) else {
             return Ok(());
@@ -201,10 +199,6 @@ impl Worker {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
         if stream.destination.kind() != "postgresql" {
             return Ok(SLEEP_MAX);
-        }
-        let has_unstored_notes = stream.activity.unstored_notes.lock().is_some();
-        if has_unstored_notes && shared.broker.format().in_use >= FORMAT_6 {
-            self.edit_progress(|_| ()).await?;
         }
         let wait = self.checks.due.saturating_duration_since(Instant::now());
         if !wait.is_zero() {

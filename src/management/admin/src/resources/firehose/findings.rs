@@ -45,11 +45,10 @@ impl Checks {
             let mut errors = before.remove(&one.full_name()).unwrap_or_default();
             found.extend(overtaken(one));
             found.extend(rollback(one, now_ms).or_else(|| unknown_rows(one)));
-            found.extend(time_zone(one).into_iter().chain(replaced_identity(one)));
             found.extend(backlog(one).into_iter().chain(secret(one)));
             // The pause after a restore has its own finding.
             if !is_paused_after_restore {
-                found.extend(failing(one, now_ms).or_else(|| behind(one)));
+                found.extend(paused(one).or_else(|| failing(one, now_ms)).or_else(|| behind(one)));
             }
             // Records that were redriven or purged need no attention any more.
             let handled = one.counts.redriven + one.counts.purged;
@@ -221,26 +220,11 @@ fn replay_command(of: &DeliveryReading, from: &str) -> String {
     format!("isthmus delivery-streams replay {} --from {from}{vhost}", of.name)
 }
 
-fn time_zone(of: &DeliveryReading) -> Option<Finding> {
-    let zone = quoted(of.database.as_ref()?.time_zone.as_ref()?);
-    let reason = format!(
-        "It has the legacy mapping, so times without a zone, such as those of SQL queries, are read \
-         in the server's zone: {zone}"
-    );
-    let advice = "Add MAPPING 'standard' to its CopyOptions to read them as UTC, or MAPPING \
-                  'legacy' if they are local times.";
-    Some(finding(of, Kind::DeliveryTimeZone, "does not load times as UTC", reason, advice))
-}
-
-fn replaced_identity(of: &DeliveryReading) -> Option<Finding> {
-    let column = quoted(of.database.as_ref()?.replaced_identity.as_ref()?);
-    let reason = format!(
-        "It has the legacy mapping, so the database generates the identity column {column}, \
-         although the records have values for it"
-    );
-    let advice = "Add MAPPING 'standard' to its CopyOptions to store these values, or MAPPING \
-                  'legacy' to keep the generated ones.";
-    Some(finding(of, Kind::DeliveryIdentity, "replaces the records' IDs", reason, advice))
+fn paused(of: &DeliveryReading) -> Option<Finding> {
+    let reason = format!("{} It lags by {}.", of.pause_reason.as_ref()?, counted(of.lag, "record"));
+    let advice = "Check its table and CopyOptions, then run `isthmus delivery-streams resume`.";
+    let found = finding(of, Kind::DeliveryFailing, "is paused", reason, advice);
+    Some(found.graded(Severity::Urgent, of.lag > 0))
 }
 
 fn failing(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
@@ -402,6 +386,10 @@ mod tests {
         assert_eq!(
             found(|one| (one.failing_since, one.oldest_seconds) = (Some(0), Some(80_000))),
             [(DeliveryOvertaken, Urgent), (DeliveryFailing, Urgent)]
+        );
+        assert_eq!(
+            found(|one| (one.pause_reason, one.lag) = (Some("Why.".into()), 1)),
+            [(DeliveryFailing, Urgent)]
         );
         assert_eq!(found(|one| one.expired_records = 1), [(DeliveryOvertaken, Urgent)]);
         assert_eq!(found(|one| one.counts.error_records = 1), [(DeliveryErrors, Warning)]);

@@ -47,6 +47,7 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/delivery-streams/{vhost}/{name}/tags" management tag "Set or remove tags of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/records" management put "Put a record into a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/replay" management replay::start "Deliver the records since a time again";
+    post   "/api/delivery-streams/{vhost}/{name}/resume" management resume "Resume a delivery stream that an upgrade or an import has paused";
     delete "/api/delivery-streams/{vhost}/{name}/losses" management acknowledge_losses "Acknowledge the records that the destination may lack, which ends their finding";
     get    "/api/delivery-streams/{vhost}/{name}/errors" management errors::list "The records in the error queue with their reasons, oldest first; takes offset and limit";
     delete "/api/delivery-streams/{vhost}/{name}/errors" management errors::purge "Purge the error queue of a delivery stream";
@@ -103,6 +104,11 @@ async fn put(
 
 async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
     open(&target).await?.delete().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn resume(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.resume().await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::column::Column;
 use super::command::{copy_into, identifier, identifiers};
-use super::options::{Conflict, LoadOptions, Mapping};
+use super::options::{Conflict, LoadOptions};
 use super::rows::{literal, write_text};
 use super::table::{Row, Table};
 use super::triggers::Triggers;
@@ -24,16 +24,12 @@ pub(crate) struct Writer {
 pub(crate) struct Prepared {
     /// Its index in the delivery.
     pub(super) index: usize,
-    /// With the standard mapping.
     rows: Vec<Row>,
-    /// Input for `COPY`, with the legacy mapping.
-    lines: Vec<u8>,
 }
 
 impl Prepared {
-    /// With the legacy mapping, its lines.
     pub(super) fn row_count(&self) -> usize {
-        self.rows.len() + self.lines.iter().filter(|byte| **byte == b'\n').count()
+        self.rows.len()
     }
 }
 
@@ -56,21 +52,10 @@ impl Writer {
     }
 
     pub(crate) fn prepare(&self, index: usize, data: &[u8]) -> Result<Prepared, String> {
-        let (mut rows, mut lines) = (Vec::new(), Vec::new());
-        match self.options.mapping {
-            Mapping::Standard => rows = self.table.rows(data)?,
-            Mapping::Legacy => self.options.format.write(data, &self.table.columns, &mut lines)?,
-        }
-        Ok(Prepared { index, rows, lines })
+        Ok(Prepared { index, rows: self.table.rows(data)? })
     }
 
     pub(crate) fn statement(&self, records: &[Prepared]) -> Statement {
-        if self.options.mapping == Mapping::Legacy {
-            let head = copy_into(&self.name, &self.names(0..self.table.columns.len()));
-            let data = Vec::from_iter(records.iter().map(|record| &record.lines[..])).concat();
-            let command = format!("{head} FROM STDIN ({})", self.options.format.options());
-            return Statement::Copy(command, data.into());
-        }
         let rows = Vec::from_iter(records.iter().flat_map(|record| &record.rows));
         let used = BTreeSet::from_iter(rows.iter().flat_map(|row| row.keys().copied()));
         let lacks_default = |at: &usize| {

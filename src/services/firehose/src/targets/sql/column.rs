@@ -18,17 +18,12 @@ pub(crate) struct Column {
     pub(crate) has_default: bool,
     /// `GENERATED ALWAYS AS IDENTITY`: a value can be inserted, but not updated.
     pub(crate) is_identity: bool,
-    /// Set only with the standard mapping.
     pub(crate) time: Option<TimeColumn>,
 }
 
 impl Column {
-    pub(super) fn named(name: &str) -> Column {
-        Column { name: name.to_owned(), ..Column::default() }
-    }
-
     pub(super) fn normalize(&self, text: String) -> Result<String, String> {
-        match self.time {
+        match &self.time {
             Some(time) => {
                 time.normalize(text).map_err(|why| format!("the value for {} {why}", self.name))
             }

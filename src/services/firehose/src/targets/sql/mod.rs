@@ -4,13 +4,13 @@ pub(crate) mod batch;
 mod blame;
 mod budget;
 pub(crate) mod column;
-mod command;
+pub(crate) mod command;
 mod connection;
 mod offsets;
 pub(crate) mod options;
 mod postgresql;
 mod redshift;
-pub(crate) mod rows;
+mod rows;
 mod table;
 pub(crate) mod time;
 pub(crate) mod triggers;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use self::command::CopyCommand;
-use self::options::{LoadOptions, Mapping};
+use self::options::LoadOptions;
 use self::redshift::Staging;
 use super::bucket::Bucket;
 use super::url::Url;
@@ -56,12 +56,7 @@ impl Database {
         matches!(&self.engine, Engine::PostgreSql(options) if options.upserts())
     }
 
-    /// See [`LoadOptions::of`] for `mapping`.
-    pub(crate) fn read(
-        config: &Value,
-        bucket: &Bucket,
-        mapping: Option<Mapping>,
-    ) -> Result<Database, Invalid> {
+    pub(crate) fn read(config: &Value, bucket: &Bucket) -> Result<Database, Invalid> {
         let (url, name, is_redshift) =
             jdbc_url(text(&config["ClusterJDBCURL"])).ok_or_else(|| {
                 let expected = "expected jdbc:redshift://HOST:PORT/DATABASE or \
@@ -76,8 +71,7 @@ impl Database {
         let engine = match is_redshift {
             true => Engine::Redshift(Staging::read(config, bucket)?),
             false => Engine::PostgreSql(
-                LoadOptions::of(&command.options, mapping)
-                    .map_err(|why| Invalid::of("CopyOptions", why))?,
+                LoadOptions::of(&command.options).map_err(|why| Invalid::of("CopyOptions", why))?,
             ),
         };
         Ok(Database { url, name, user, password, command, engine })
@@ -93,11 +87,6 @@ impl Database {
             Engine::PostgreSql(options) => Some(options),
             Engine::Redshift(_) => None,
         }
-    }
-
-    /// Whether it has the legacy mapping only because of its age.
-    fn inherits_legacy_mapping(&self) -> bool {
-        self.options().is_some_and(|it| it.mapping == Mapping::Legacy && !it.names_mapping)
     }
 }
 

@@ -11,10 +11,6 @@ use crate::retries::Problem;
 /// It is in the schema of the destination table.
 const TABLE: &str = "isthmus_firehose_offsets";
 
-/// Whether the server is a standby, its time zone, and whether that is UTC all year.
-const SERVER: &str = "SELECT pg_is_in_recovery(), current_setting('TimeZone'), \
-    extract(timezone FROM now()) = 0 AND extract(timezone FROM now() + interval '6 months') = 0";
-
 /// Whether a restore is running. A dump creates the primary key only after it has loaded all data.
 const IS_RESTORING: &str = "SELECT 1 WHERE to_regclass($1) IS NOT NULL \
     AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique) \
@@ -101,15 +97,11 @@ impl<'o> Offsets<'o> {
         positions: Positions,
         confirmed: &Positions,
     ) -> Result<Result<DatabaseState, Problem>, Error> {
-        let mut time_zone = None;
-        for row in self.client.query_typed(SERVER, &[]).await? {
+        for row in self.client.query_typed("SELECT pg_is_in_recovery()", &[]).await? {
             // A standby that lags has not lost anything.
             if row.try_get(0)? {
                 let why = format!("{} is a read-only standby", self.database.url.origin());
                 return Ok(Err(Problem::new("PostgreSQL.CopyFailed", why)));
-            }
-            if self.database.inherits_legacy_mapping() && !row.try_get::<_, bool>(2)? {
-                time_zone = Some(row.try_get::<_, &str>(1)?.chars().take(64).collect());
             }
         }
         let differs = confirmed.iter().any(|(shard, end)| end.is_after(positions.get(shard)));
@@ -122,8 +114,7 @@ impl<'o> Offsets<'o> {
         }
         let is_behind = differs && !(positions.is_empty() && self.checkpoint.lacks_positions);
         let (schema, tables) = self.tables().await?;
-        let replaced_identity = None;
-        Ok(Ok(DatabaseState { positions, is_behind, tables, schema, time_zone, replaced_identity }))
+        Ok(Ok(DatabaseState { positions, is_behind, tables, schema }))
     }
 
     async fn tables(&self) -> Result<(Option<String>, Option<TableIds>), Error> {

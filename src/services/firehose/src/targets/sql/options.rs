@@ -1,4 +1,6 @@
-//! `CopyOptions` for PostgreSQL: Redshift's, and `MAPPING` and `ON CONFLICT`.
+//! `CopyOptions` for PostgreSQL: Redshift's, and `TIMEZONE`, `ON CONFLICT` and `MAPPING`.
+
+use jiff::tz::TimeZone;
 
 use super::command::{Token, names};
 use super::rows::{RowFormat, argument};
@@ -7,14 +9,8 @@ use super::time::Unit;
 const CONFLICT_FORMS: &str =
     "expected ON CONFLICT [(COLUMNS)] DO NOTHING or ON CONFLICT (COLUMNS) DO UPDATE";
 
-/// How records become rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mapping {
-    /// Times are UTC, names match unquoted columns, and defaults apply.
-    Standard,
-    /// That of 0.4.0: times are in the server's zone, names match exactly, and the rest is null.
-    Legacy,
-}
+const ONLY_STANDARD: &str = "MAPPING can only be 'standard', which is the default; remove it, and add \
+    TIMEZONE 'NAME' if times without a zone are not UTC";
 
 /// What happens to a row whose key exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,27 +24,32 @@ pub(crate) struct Conflict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoadOptions {
     pub(crate) format: RowFormat,
-    pub(crate) mapping: Mapping,
     /// Whether the options name the mapping.
     pub(crate) names_mapping: bool,
     pub(super) conflict: Option<Conflict>,
     /// `None` to infer it from each number.
     pub(super) time_unit: Option<Unit>,
+    /// That of times without a zone; `None` for UTC.
+    pub(crate) time_zone: Option<TimeZone>,
 }
 
 impl LoadOptions {
-    /// Without a `default`, the mapping is the oldest that supports the options.
-    pub(crate) fn of(options: &[Token], default: Option<Mapping>) -> Result<LoadOptions, String> {
-        let (mut named, mut conflict, mut time_unit, mut rest) = (None, None, None, Vec::new());
+    pub(crate) fn of(options: &[Token]) -> Result<LoadOptions, String> {
+        let (mut conflict, mut time_unit, mut time_zone) = (None, None, None);
+        let (mut names_mapping, mut rest) = (false, Vec::new());
         let mut tokens = options.iter().peekable();
         while let Some(token) = tokens.next() {
             let is_repeated = if token.is_word("mapping") {
-                let mapping = match argument(&mut tokens).as_deref() {
-                    Some("standard") => Mapping::Standard,
-                    Some("legacy") => Mapping::Legacy,
-                    _ => return Err("expected MAPPING 'standard' or MAPPING 'legacy'".into()),
-                };
-                named.replace(mapping).is_some()
+                if argument(&mut tokens).as_deref() != Some("standard") {
+                    return Err(ONLY_STANDARD.into());
+                }
+                std::mem::replace(&mut names_mapping, true)
+            } else if token.is_word("timezone") {
+                let zone = argument(&mut tokens).and_then(|name| TimeZone::get(&name).ok());
+                let zone = zone.filter(|zone| zone.iana_name().is_some()).ok_or(
+                    "TIMEZONE needs a name from the time zone database, such as 'Europe/Berlin'",
+                )?;
+                time_zone.replace(zone).is_some()
             } else if token.is_word("timeformat") {
                 let unit = match argument(&mut tokens).as_deref() {
                     Some("auto") => continue,
@@ -71,21 +72,18 @@ impl LoadOptions {
                 false
             };
             if is_repeated {
-                return Err("MAPPING, TIMEFORMAT and ON CONFLICT can be given only once".into());
+                return Err(
+                    "MAPPING, TIMEFORMAT, TIMEZONE and ON CONFLICT can be given only once".into()
+                );
             }
         }
-        let needs_standard = conflict.is_some() || time_unit.is_some();
-        let oldest = if needs_standard { Mapping::Standard } else { Mapping::Legacy };
-        let mapping = named.or(default).unwrap_or(oldest);
-        if needs_standard && mapping == Mapping::Legacy {
-            return Err(
-                "ON CONFLICT and Unix time formats require MAPPING 'standard', which also \
-                        changes how times and missing fields are loaded"
-                    .into(),
-            );
-        }
-        let (format, names_mapping) = (RowFormat::of(&rest)?, named.is_some());
-        Ok(LoadOptions { format, mapping, names_mapping, conflict, time_unit })
+        let format = RowFormat::of(&rest)?;
+        Ok(LoadOptions { format, names_mapping, conflict, time_unit, time_zone })
+    }
+
+    /// The name of the time zone.
+    pub(super) fn zone_name(&self) -> &str {
+        self.time_zone.as_ref().and_then(TimeZone::iana_name).unwrap_or("UTC")
     }
 
     pub(crate) fn upserts(&self) -> bool {

@@ -16,15 +16,14 @@ use super::budget::Budget;
 use super::column::Column;
 use super::command::identifiers;
 use super::offsets::Offsets;
-use super::options::{LoadOptions, Mapping};
-use super::rows::RowFormat;
+use super::options::LoadOptions;
+use super::rows::literal;
 use super::time::TimeColumn;
 use super::triggers::Triggers;
 use super::{Database, blame};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
 use crate::isolation::{Blame, Isolation};
-use crate::json;
 use crate::plan::{Id, Origin};
 use crate::positions::{Checkpoint, DatabaseState, Position, Positions, Redriven};
 use crate::processors::Item;
@@ -204,13 +203,6 @@ impl Sinks {
     }
 }
 
-struct Columns {
-    /// With the legacy mapping, empty for all unless their names are needed.
-    loaded: Vec<Column>,
-    /// Those that the database generates.
-    omitted: Vec<Column>,
-}
-
 struct Load<'l> {
     client: &'l Client,
     budget: Arc<Budget>,
@@ -236,7 +228,7 @@ impl Load<'_> {
                 other => return Ok(other.map(Attempt::Behind)),
             }
         }
-        let Columns { loaded, omitted } = match self.columns().await? {
+        let columns = match self.columns().await? {
             Ok(columns) => columns,
             Err(problem) => return Ok(Err(problem)),
         };
@@ -245,12 +237,11 @@ impl Load<'_> {
             Some(_) => Triggers::of(self.client, table).await?,
             None => Triggers::default(),
         };
-        let writer = Writer::new(table, self.options, loaded, triggers);
+        let writer = Writer::new(table, self.options, columns, triggers);
         let (writer, lock) = (Arc::new(writer), Id::default().derive(self.stream, []).0 as i64);
-        let mut begin = format!("{BEGIN}; SELECT pg_advisory_xact_lock({lock})");
-        if self.options.mapping == Mapping::Standard {
-            begin += "; SET LOCAL TimeZone = 'UTC'";
-        }
+        let zone = literal(self.options.zone_name());
+        let begin =
+            format!("{BEGIN}; SELECT pg_advisory_xact_lock({lock}); SET LOCAL TimeZone = {zone}");
         self.client.batch_execute(&begin).await?;
         let mut after = match self.offsets.state(self.offsets.read().await?, confirmed).await? {
             Ok(state) if !state.is_behind => state,
@@ -294,46 +285,33 @@ impl Load<'_> {
             return Ok(Ok(Attempt::Rejected(rejected)));
         }
         self.client.batch_execute("COMMIT").await?;
-        after.replaced_identity = self.replaced_identity(&omitted, items);
         Ok(Ok(Attempt::Committed { before, after, ignored }))
     }
 
-    /// An `omitted` identity column for which the first record has a value.
-    fn replaced_identity(&self, omitted: &[Column], items: &[Item]) -> Option<String> {
-        let column = omitted.iter().find(|column| column.is_identity)?;
-        let item = items.first().filter(|_| self.database.inherits_legacy_mapping())?;
-        let members = json::members(json::objects(&item.data).next()?.ok()?).ok()?;
-        let has_value = members.keys().any(|name| name.eq_ignore_ascii_case(&column.name));
-        has_value.then(|| column.name.clone())
-    }
-
-    async fn columns(&self) -> Result<Result<Columns, Problem>, Error> {
+    /// The columns that records can fill.
+    async fn columns(&self) -> Result<Result<Vec<Column>, Problem>, Error> {
         let (command, options) = (&self.database.command, self.options);
-        let is_standard = options.mapping == Mapping::Standard;
-        let is_json = matches!(options.format, RowFormat::Json { .. });
-        if !is_json && !is_standard {
-            let loaded = command.columns.iter().map(|name| Column::named(name)).collect();
-            return Ok(Ok(Columns { loaded, omitted: Vec::new() }));
-        }
+        let zone = options.time_zone.as_ref().filter(|_| options.zone_name() != "UTC");
         let key = options.conflict.as_ref().map_or(&[][..], |conflict| &conflict.key);
         let (table, mut all) = (identifiers(&command.table, "."), Vec::new());
         for row in self.client.query_typed(COLUMNS, &[(&table, Type::TEXT)]).await? {
             let (name, output): (String, &str) = (row.try_get(0)?, row.try_get(2)?);
             let (is_generated, is_identity): (bool, bool) = (row.try_get(4)?, row.try_get(5)?);
-            // The legacy mapping would load null for a missing field.
-            let is_omitted = is_generated || (is_identity && !is_standard);
             let is_time = matches!(output, "timestamp_out" | "timestamptz_out" | "date_out");
-            let time =
-                TimeColumn { unit: options.time_unit, ignores_offset: output == "timestamp_out" };
+            let time = TimeColumn {
+                unit: options.time_unit,
+                zone: zone.cloned(),
+                ignores_offset: output == "timestamp_out",
+            };
             let column = Column {
                 name,
                 is_array: row.try_get(1)?,
                 is_json: matches!(output, "json_out" | "jsonb_out"),
                 has_default: row.try_get(3)?,
                 is_identity,
-                time: (is_time && is_standard).then_some(time),
+                time: is_time.then_some(time),
             };
-            all.push((column, is_omitted));
+            all.push((column, is_generated));
         }
         let find = |name: &String| {
             let found = all.iter().find(|(column, _)| column.name == *name);
@@ -344,15 +322,10 @@ impl Load<'_> {
         Ok(match key.iter().find_map(|name| find(name).err()) {
             Some(problem) => Err(problem),
             None if command.columns.is_empty() => {
-                let select = |is_omitted: bool| -> Vec<Column> {
-                    all.iter().filter(|it| it.1 == is_omitted).map(|it| it.0.clone()).collect()
-                };
-                Ok(Columns { loaded: select(false), omitted: select(true) })
+                let writable = all.iter().filter(|(_, is_generated)| !is_generated);
+                Ok(writable.map(|(column, _)| column.clone()).collect())
             }
-            None => {
-                let loaded: Result<_, _> = command.columns.iter().map(find).collect();
-                loaded.map(|loaded| Columns { loaded, omitted: Vec::new() })
-            }
+            None => command.columns.iter().map(find).collect(),
         })
     }
 

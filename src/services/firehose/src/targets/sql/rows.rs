@@ -1,15 +1,12 @@
-//! The formats of Redshift's `CopyOptions`, and their legacy mapping to input for PostgreSQL's `COPY`.
+//! The formats of Redshift's `CopyOptions`, and the notation of values for PostgreSQL.
 
 use std::iter::Peekable;
 use std::slice::Iter;
 
-use super::column::Column;
 use super::command::Token;
-pub(crate) use super::command::tokens;
-use crate::json;
 
 const SUPPORTED: &str = "for PostgreSQL the options are JSON 'auto', JSON 'auto ignorecase', CSV, \
-    QUOTE, DELIMITER, NULL AS, TIMEFORMAT, DATEFORMAT 'auto', ON CONFLICT and MAPPING";
+    QUOTE, DELIMITER, NULL AS, TIMEFORMAT, TIMEZONE, DATEFORMAT 'auto' and ON CONFLICT";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RowFormat {
@@ -60,53 +57,6 @@ impl RowFormat {
             }
         })
     }
-
-    /// The options of `COPY` for what [`RowFormat::write`] writes.
-    pub(super) fn options(&self) -> String {
-        let character = |byte: &u8| literal(&char::from(*byte).to_string());
-        match self {
-            RowFormat::Json { .. } => "FORMAT text".into(),
-            RowFormat::Delimited { delimiter, null } => {
-                let null = literal(&null.replace('\\', "\\\\"));
-                format!("FORMAT text, DELIMITER {}, NULL {null}", character(delimiter))
-            }
-            RowFormat::Csv { delimiter, quote, null } => {
-                let (delimiter, quote) = (character(delimiter), character(quote));
-                format!("FORMAT csv, DELIMITER {delimiter}, QUOTE {quote}, NULL {}", literal(null))
-            }
-        }
-    }
-
-    /// Appends the rows of a record. They are complete, so that they cannot affect other records.
-    pub(crate) fn write(
-        &self,
-        data: &[u8],
-        columns: &[Column],
-        out: &mut Vec<u8>,
-    ) -> Result<(), String> {
-        let start = out.len();
-        match self {
-            RowFormat::Json { ignores_case } => {
-                return write_json(data, columns, *ignores_case, out);
-            }
-            // Unlike PostgreSQL, Redshift takes a backslash literally.
-            RowFormat::Delimited { .. } => {
-                for (index, byte) in data.iter().enumerate() {
-                    match byte {
-                        b'\\' => out.extend(b"\\\\"),
-                        b'\r' if data.get(index + 1) == Some(&b'\n') => {}
-                        b'\r' => out.extend(b"\\r"),
-                        _ => out.push(*byte),
-                    }
-                }
-            }
-            RowFormat::Csv { quote, .. } => write_csv(data, *quote, out)?,
-        }
-        if out.len() > start && out.last() != Some(&b'\n') {
-            out.push(b'\n');
-        }
-        Ok(())
-    }
 }
 
 /// A string constant that does not depend on the server's settings.
@@ -145,98 +95,21 @@ fn separator(text: &str) -> Option<u8> {
     (!byte.is_ascii_alphanumeric() && !b"\0\n\r\\.".contains(&byte)).then_some(byte)
 }
 
-/// PostgreSQL takes the line ending of the first row for all, so each becomes a line feed.
-fn write_csv(data: &[u8], quote: u8, out: &mut Vec<u8>) -> Result<(), String> {
-    let (mut is_quoted, mut line) = (false, out.len());
-    for (index, byte) in data.iter().enumerate() {
-        is_quoted ^= *byte == quote;
-        match byte {
-            b'\r' if !is_quoted && data.get(index + 1) == Some(&b'\n') => {}
-            b'\r' | b'\n' if !is_quoted => {
-                quote_end_marker(line, quote, out);
-                out.push(b'\n');
-                line = out.len();
-            }
-            _ => out.push(*byte),
-        }
-    }
-    quote_end_marker(line, quote, out);
-    if is_quoted { Err("a quote is not closed".into()) } else { Ok(()) }
-}
-
-/// A line with only `\.` would end the data, and the rest would be lost without an error.
-fn quote_end_marker(line: usize, quote: u8, out: &mut Vec<u8>) {
-    if out[line..] == *b"\\." {
-        out.insert(line, quote);
-        out.push(quote);
-    }
-}
-
-/// Each object is a row. As in Redshift, other members are ignored, and missing ones are null.
-fn write_json(
-    data: &[u8],
-    columns: &[Column],
-    ignores_case: bool,
-    out: &mut Vec<u8>,
-) -> Result<(), String> {
-    let limit = out.len() + 4 * data.len() + (64 << 10);
-    for object in json::objects(data) {
-        let mut members = json::members(object?)?;
-        if ignores_case {
-            members =
-                members.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        }
-        for (index, column) in columns.iter().enumerate() {
-            let value = if ignores_case {
-                members.get(&column.name.to_lowercase())
-            } else {
-                members.get(&column.name)
-            };
-            out.extend((index > 0).then_some(b'\t'));
-            let text = value.map(|value| column.text(value)).transpose()?.flatten();
-            write_text(text.as_deref(), out);
-        }
-        out.push(b'\n');
-        if out.len() > limit {
-            return Err("the record has too many objects for the number of columns".into());
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::command::tokens;
     use super::*;
 
-    fn written(options: &str, data: &str) -> Result<String, String> {
-        let (format, mut out) = (RowFormat::of(&tokens(options)?)?, Vec::new());
-        format.write(data.as_bytes(), &["a", "b"].map(Column::named), &mut out)?;
-        Ok(String::from_utf8(out).expect("UTF-8"))
-    }
-
-    #[test]
-    fn a_record_becomes_complete_rows() {
-        for (options, data, expected) in [
-            ("", "a|b\\c\r\n\\.", "a|b\\\\c\n\\\\.\n"),
-            ("format as csv", "\"a\r\n\",b\r\n\\.\n", "\"a\r\n\",b\n\"\\.\"\n"),
-            (
-                "json 'auto'",
-                r#"{"a":"x\n\\","B":1} {"b":0.10,"a":[1]}"#,
-                "x\\n\\\\\t\\N\n[1]\t0.10\n",
-            ),
-            ("FORMAT JSON AS 'auto ignorecase'", r#"{"A":null,"B":true}"#, "\\N\ttrue\n"),
-        ] {
-            assert_eq!(written(options, data).as_deref(), Ok(expected), "{options}");
-        }
-        assert!(written("csv", "\"open").is_err() && written("json 'auto'", "[]").is_err());
+    fn read(options: &str) -> Result<RowFormat, String> {
+        RowFormat::of(&tokens(options)?)
     }
 
     #[test]
     fn options_without_a_counterpart_are_refused() {
         for options in ["maxerror 10", "json 's3://b/paths'", "json 'auto' csv", "delimiter 'ab'"] {
-            assert!(written(options, "").is_err(), "{options}");
+            assert!(read(options).is_err(), "{options}");
         }
-        let format = RowFormat::of(&tokens(r"delimiter as '\t' null '\''").expect("valid"));
-        assert_eq!(format.expect("valid").options(), "FORMAT text, DELIMITER E'\t', NULL E''''");
+        let expected = RowFormat::Delimited { delimiter: b'\t', null: "'".into() };
+        assert_eq!(read(r"delimiter as '\t' null '\''"), Ok(expected));
     }
 }

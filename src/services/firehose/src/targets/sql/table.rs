@@ -1,4 +1,4 @@
-//! The standard mapping of records to the columns of a table.
+//! The mapping of records to the columns of a table.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime;
+use jiff::tz::{Offset, TimeZone};
 
 use crate::unix_time::{NANOS, civil};
 
@@ -16,11 +17,15 @@ const OFFSET_FORMATS: [&str; 6] = [
     "%a %b %d %H:%M:%S %Y %z",
 ];
 
-/// The words that PostgreSQL accepts in a time, and that name no zone other than UTC.
-const UTC_WORDS: &str = "t z ut utc gmt zulu am pm ad bc at on epoch infinity now today tomorrow \
+const UTC_WORDS: &str = "z ut utc gmt zulu";
+
+/// The words that PostgreSQL accepts in a time, and that name no zone.
+const PLAIN_WORDS: &str = "t am pm ad bc at on epoch infinity now today tomorrow \
     yesterday jan january feb february mar march apr april may jun june jul july aug august sep \
     sept september oct october nov november dec december mon monday tue tues tuesday wed weds \
     wednesday thu thur thurs thursday fri friday sat saturday sun sunday";
+
+const OUT_OF_RANGE: &str = "is not in the years 1 to 9999; check TIMEFORMAT in CopyOptions";
 
 /// Of a Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,30 +35,44 @@ pub(crate) enum Unit {
 }
 
 /// A `timestamp`, `timestamptz` or `date` column.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TimeColumn {
     /// `None` to infer it from each number.
     pub(crate) unit: Option<Unit>,
+    /// That of times without a zone; `None` for UTC.
+    pub(crate) zone: Option<TimeZone>,
     /// `timestamp` discards the offset of a time instead of applying it.
     pub(crate) ignores_offset: bool,
 }
 
 impl TimeColumn {
-    /// Converts a Unix time, or an offset that would be ignored, to UTC.
+    /// Converts a Unix time, or an offset that would be ignored, to the column's zone.
     ///
     /// # Errors
     /// What is wrong with a value that might be stored as another time.
-    pub(super) fn normalize(self, text: String) -> Result<String, &'static str> {
+    pub(super) fn normalize(&self, text: String) -> Result<String, &'static str> {
         let time = match billionths(&text) {
-            Some(billionths) => self.unix_time(&text, billionths)?.map(|time| format!("{time}Z")),
-            None if self.ignores_offset => with_offset(text.trim())?.map(|time| time.to_string()),
+            Some(billionths) => {
+                self.unix_time(&text, billionths)?.map(|utc| self.in_zone(utc)).transpose()?
+            }
+            None if self.ignores_offset => {
+                let time = with_offset(text.trim(), self.zone.is_none())?;
+                time.map(|time| self.in_zone(Offset::UTC.to_datetime(time))).transpose()?
+            }
             None => None,
         };
         Ok(time.unwrap_or(text))
     }
 
+    /// With the offset, which a `timestamptz` applies and the other types discard.
+    fn in_zone(&self, utc: DateTime) -> Result<String, &'static str> {
+        let Some(zone) = &self.zone else { return Ok(format!("{utc}Z")) };
+        let time = Offset::UTC.to_timestamp(utc).map_err(|_| OUT_OF_RANGE)?;
+        Ok(format!("{}{}", zone.to_datetime(time), zone.to_offset(time)))
+    }
+
     /// `None` leaves the number to PostgreSQL.
-    fn unix_time(self, text: &str, billionths: i128) -> Result<Option<DateTime>, &'static str> {
+    fn unix_time(&self, text: &str, billionths: i128) -> Result<Option<DateTime>, &'static str> {
         let digits = (billionths / NANOS).unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
         let per_second = match (self.unit, digits) {
             (Some(Unit::Seconds), _) => 1,
@@ -72,7 +91,7 @@ impl TimeColumn {
             }
         };
         let time = civil(billionths / per_second).filter(|time| time.year() > 0);
-        time.map(Some).ok_or("is not in the years 1 to 9999; check TIMEFORMAT in CopyOptions")
+        time.map(Some).ok_or(OUT_OF_RANGE)
     }
 }
 
@@ -89,9 +108,9 @@ fn is_compact_hour(text: &str, now: Timestamp) -> bool {
     time.is_ok_and(|time| (-10 * YEAR..YEAR).contains(&ahead(time.as_second())))
 }
 
-/// `None` if PostgreSQL has no offset to discard.
-fn with_offset(text: &str) -> Result<Option<Timestamp>, &'static str> {
-    if !may_have_offset(text) {
+/// `None` if PostgreSQL has no offset to discard. That of UTC does not count if the column `is_utc`.
+fn with_offset(text: &str, is_utc: bool) -> Result<Option<Timestamp>, &'static str> {
+    if !may_have_offset(text, is_utc) {
         return Ok(None);
     }
     let formatted = |format: &str| strtime::parse(format, text).ok()?.to_timestamp().ok();
@@ -103,10 +122,11 @@ fn with_offset(text: &str) -> Result<Option<Timestamp>, &'static str> {
 }
 
 /// It errs towards true, because PostgreSQL finds a zone at almost any place.
-fn may_have_offset(text: &str) -> bool {
+fn may_have_offset(text: &str, is_utc: bool) -> bool {
     let zero = ["+00:00", "+0000", "+00"].into_iter().find_map(|zero| text.strip_suffix(zero));
-    let text = zero.unwrap_or(text);
-    let is_known = |word: &str| UTC_WORDS.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+    let text = zero.filter(|_| is_utc).unwrap_or(text);
+    let is_among = |all: &str, word: &str| all.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+    let is_known = |word: &str| is_among(PLAIN_WORDS, word) || is_utc && is_among(UTC_WORDS, word);
     // The only hyphens without an offset are the two within a date.
     let has_sign = |part: &str| match part.rsplit_once('-') {
         Some((head, _)) => {
@@ -131,4 +151,27 @@ fn billionths(text: &str) -> Option<i128> {
     let count = (whole.len() + 9).checked_add_signed(exponent.parse::<i8>().ok()?.into())?;
     let digits = digits.chain(std::iter::repeat(b'0')).take(count);
     (count <= 30).then(|| sign * digits.fold(0, |sum, byte| 10 * sum + i128::from(byte - b'0')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_converted_to_the_zone_of_the_column() {
+        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("valid");
+        for (zone, given, expected) in [
+            (None, "2026-07-01T12:00:00+05:00", "2026-07-01T07:00:00Z"),
+            (None, "2026-07-01 12:00:00 UTC", "2026-07-01 12:00:00 UTC"),
+            (Some(&berlin), "2026-07-01 12:00:00", "2026-07-01 12:00:00"),
+            (Some(&berlin), "2026-07-01T12:00:00Z", "2026-07-01T14:00:00+02"),
+            (Some(&berlin), "2026-01-01 23:30:00+00:00", "2026-01-02T00:30:00+01"),
+            (Some(&berlin), "1767225600", "2026-01-01T01:00:00+01"),
+        ] {
+            let column = TimeColumn { unit: None, zone: zone.cloned(), ignores_offset: true };
+            assert_eq!(column.normalize(given.into()).as_deref(), Ok(expected));
+        }
+        let column = TimeColumn { unit: None, zone: Some(berlin), ignores_offset: true };
+        assert!(column.normalize("2026-07-01 12:00:00 UTC".into()).is_err());
+    }
 }
