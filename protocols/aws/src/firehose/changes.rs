@@ -17,7 +17,7 @@ use super::catalog::DeliveryStream;
 use super::definition::{Arn, Definition, key_of, offset_name, to_table};
 use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Progress, look, set_offsets};
-use super::{command_error, not_found, service_client};
+use super::{command_error, not_found, pause, service_client};
 use crate::common::encryption::Warning;
 use crate::common::error::{Code, Error};
 use crate::common::shared::Shared;
@@ -178,6 +178,9 @@ impl Change {
                 // A client consumes under the same name, so the offset is that client's now.
                 Err(CommandError::Precondition(_)) => {}
                 removed => removed.map_err(refusal)?,
+            }
+            if settings.get(&pause::hold_of(key)).is_some() {
+                self.set(None, pause::hold_of(key), None).await?;
             }
         } else {
             let name = firehose_buffer(&key.name);

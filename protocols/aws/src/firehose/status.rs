@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::catalog::DeliveryStream;
 use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Backlog, Watched};
+use super::pause;
 use crate::common::shared::Shared;
 
 /// A failure, or the reason for error records.
@@ -69,6 +70,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
         counts.lost += backlog.overtaken;
         let losses = stream.rewind(shared).notes.losses;
         let pause_reason = stream.destination.pause_reason().map(str::to_owned);
+        let retention_ms = backlog.retention_ms.filter(|_| !pause::is_held(shared, &stream));
         let buffering = stream.destination.buffering();
         DeliveryReading {
             vhost: stream.key.vhost.to_string(),
@@ -86,7 +88,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             lag_bytes_max: stream.backlog_bytes_max(shared),
             secret_error: stream.def.secret_error(&*shared.keys),
             oldest_seconds: backlog.oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms) / 1000),
-            retention_seconds: backlog.retention_ms.map(|ms| ms / 1000),
+            retention_seconds: retention_ms.map(|ms| ms / 1000),
             counts,
             expired_records: losses.overtaken + backlog.overtaken,
             waiting_for: step.map(|step| step.description().to_owned()),

@@ -32,7 +32,7 @@ use crate::firehose::catalog::DeliveryStream;
 use crate::firehose::changes::Change;
 use crate::firehose::definition::{offset_name, to_table};
 use crate::firehose::status::DeliveryError;
-use crate::firehose::{schemas, service_client};
+use crate::firehose::{pause, schemas, service_client};
 use crate::kinesis::errors::refusal;
 
 /// The longest sleep. Nothing wakes a worker for a reset offset, or a partition that was bound.
@@ -198,6 +198,7 @@ impl Worker {
         }
         let ((mut shards, backlog), is_paused) = (looked?, RestorePause::of(&settings).is_some());
         drop(settings);
+        pause::update_hold(&self.shared, &self.stream, &backlog).await?;
         if is_paused || self.stream.destination.pause_reason().is_some() {
             return Ok(SLEEP_MAX);
         }
