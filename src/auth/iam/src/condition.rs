@@ -189,15 +189,6 @@ impl Condition {
         }
     }
 
-    pub(crate) fn needs_format_4(&self) -> bool {
-        self.key.needs_format_4
-            || self.tests.iter().any(|test| match test {
-                Test::Text(pattern) => pattern.needs_format_4(),
-                Test::Arn(pattern) => pattern.needs_format_4(),
-                Test::Bool(_) | Test::Network(_) | Test::Number(..) | Test::Missing(_) => false,
-            })
-    }
-
     pub(crate) fn depends_on_time(&self) -> bool {
         matches!(self.key.key, Key::CurrentTime | Key::EpochTime)
     }

@@ -17,66 +17,65 @@ pub(crate) enum Type {
 }
 
 macro_rules! keys {
-    ($($key:ident $name:literal $kind:ident $format:literal,)*) => {
+    ($($key:ident $name:literal $kind:ident,)*) => {
         /// A condition key.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Key {
             $(#[doc = concat!("`", $name, "`")] $key,)*
         }
 
-        const KEYS: &[(Key, &str, Type, u32)] = &[$((Key::$key, $name, Type::$kind, $format),)*];
+        const KEYS: &[(Key, &str, Type)] = &[$((Key::$key, $name, Type::$kind),)*];
     };
 }
 
-// The number is the first data format whose releases all know the key.
 keys! {
-    CalledVia "aws:CalledVia" List 4,
-    CalledViaFirst "aws:CalledViaFirst" Text 4,
-    CalledViaLast "aws:CalledViaLast" Text 4,
-    CurrentTime "aws:CurrentTime" Time 3,
-    EpochTime "aws:EpochTime" Time 3,
-    FederatedProvider "aws:FederatedProvider" Text 4,
-    MfaAge "aws:MultiFactorAuthAge" Text 4,
-    MfaPresent "aws:MultiFactorAuthPresent" Bool 4,
-    PrincipalAccount "aws:PrincipalAccount" Text 3,
-    PrincipalArn "aws:PrincipalArn" Arn 3,
-    PrincipalIsService "aws:PrincipalIsAWSService" Bool 3,
-    PrincipalOrgId "aws:PrincipalOrgID" Text 4,
-    PrincipalOrgPaths "aws:PrincipalOrgPaths" List 4,
-    PrincipalServiceName "aws:PrincipalServiceName" Text 3,
-    PrincipalServiceNames "aws:PrincipalServiceNamesList" List 4,
-    PrincipalTag "aws:PrincipalTag/" Tag 4,
-    PrincipalType "aws:PrincipalType" Text 4,
-    Referer "aws:referer" Text 4,
-    RequestedRegion "aws:RequestedRegion" Text 4,
-    RequestTag "aws:RequestTag/" Tag 4,
-    ResourceAccount "aws:ResourceAccount" Text 3,
-    ResourceOrgId "aws:ResourceOrgID" Text 4,
-    ResourceOrgPaths "aws:ResourceOrgPaths" List 4,
-    ResourceTag "aws:ResourceTag/" Tag 4,
-    SecureTransport "aws:SecureTransport" Bool 3,
-    SourceAccount "aws:SourceAccount" Text 3,
-    SourceArn "aws:SourceArn" Arn 3,
-    SourceIdentity "aws:SourceIdentity" Text 4,
-    SourceIp "aws:SourceIp" Address 3,
-    SourceOrgId "aws:SourceOrgID" Text 4,
-    SourceOrgPaths "aws:SourceOrgPaths" List 4,
-    SourceOwner "aws:SourceOwner" Text 3,
-    SourceVpc "aws:SourceVpc" Text 4,
-    SourceVpce "aws:SourceVpce" Text 4,
-    TagKeys "aws:TagKeys" List 4,
-    TokenIssueTime "aws:TokenIssueTime" Time 3,
-    UserAgent "aws:UserAgent" Text 4,
-    UserId "aws:userid" Text 4,
-    Username "aws:username" Text 3,
-    ViaService "aws:ViaAWSService" Bool 4,
-    VpceOrgId "aws:VpceOrgID" Text 4,
-    VpceOrgPaths "aws:VpceOrgPaths" List 4,
-    VpcSourceIp "aws:VpcSourceIp" Address 4,
-    SnsEndpoint "sns:Endpoint" Arn 3,
-    SnsProtocol "sns:Protocol" Text 3,
-    ExternalId "sts:ExternalId" Text 3,
-    RoleSessionName "sts:RoleSessionName" Text 3,
+    CalledVia "aws:CalledVia" List,
+    CalledViaFirst "aws:CalledViaFirst" Text,
+    CalledViaLast "aws:CalledViaLast" Text,
+    CurrentTime "aws:CurrentTime" Time,
+    EpochTime "aws:EpochTime" Time,
+    FederatedProvider "aws:FederatedProvider" Text,
+    MfaAge "aws:MultiFactorAuthAge" Text,
+    MfaPresent "aws:MultiFactorAuthPresent" Bool,
+    PrincipalAccount "aws:PrincipalAccount" Text,
+    PrincipalArn "aws:PrincipalArn" Arn,
+    PrincipalIsService "aws:PrincipalIsAWSService" Bool,
+    PrincipalOrgId "aws:PrincipalOrgID" Text,
+    PrincipalOrgPaths "aws:PrincipalOrgPaths" List,
+    PrincipalServiceName "aws:PrincipalServiceName" Text,
+    PrincipalServiceNames "aws:PrincipalServiceNamesList" List,
+    PrincipalTag "aws:PrincipalTag/" Tag,
+    PrincipalType "aws:PrincipalType" Text,
+    Referer "aws:referer" Text,
+    RequestedRegion "aws:RequestedRegion" Text,
+    RequestTag "aws:RequestTag/" Tag,
+    ResourceAccount "aws:ResourceAccount" Text,
+    ResourceOrgId "aws:ResourceOrgID" Text,
+    ResourceOrgPaths "aws:ResourceOrgPaths" List,
+    ResourceTag "aws:ResourceTag/" Tag,
+    SecureTransport "aws:SecureTransport" Bool,
+    SourceAccount "aws:SourceAccount" Text,
+    SourceArn "aws:SourceArn" Arn,
+    SourceIdentity "aws:SourceIdentity" Text,
+    SourceIp "aws:SourceIp" Address,
+    SourceOrgId "aws:SourceOrgID" Text,
+    SourceOrgPaths "aws:SourceOrgPaths" List,
+    SourceOwner "aws:SourceOwner" Text,
+    SourceVpc "aws:SourceVpc" Text,
+    SourceVpce "aws:SourceVpce" Text,
+    TagKeys "aws:TagKeys" List,
+    TokenIssueTime "aws:TokenIssueTime" Time,
+    UserAgent "aws:UserAgent" Text,
+    UserId "aws:userid" Text,
+    Username "aws:username" Text,
+    ViaService "aws:ViaAWSService" Bool,
+    VpceOrgId "aws:VpceOrgID" Text,
+    VpceOrgPaths "aws:VpceOrgPaths" List,
+    VpcSourceIp "aws:VpcSourceIp" Address,
+    SnsEndpoint "sns:Endpoint" Arn,
+    SnsProtocol "sns:Protocol" Text,
+    ExternalId "sts:ExternalId" Text,
+    RoleSessionName "sts:RoleSessionName" Text,
 }
 
 /// A key as a policy names it, like `aws:ResourceTag/team`.
@@ -86,7 +85,6 @@ pub(crate) struct Selector {
     pub(crate) kind: Type,
     /// The name of the tag, in lower case; empty for other keys.
     tag: String,
-    pub(crate) needs_format_4: bool,
 }
 
 impl Selector {
@@ -94,12 +92,10 @@ impl Selector {
     pub(crate) fn parse(name: &str) -> Result<Selector, String> {
         let (start, tag) = name.find('/').map_or((name, ""), |slash| name.split_at(slash + 1));
         match KEYS.iter().find(|(_, known, ..)| known.eq_ignore_ascii_case(start)) {
-            Some((.., Type::Tag, _)) if tag.is_empty() => {
+            Some((.., Type::Tag)) if tag.is_empty() => {
                 Err(format!("the key \"{name}\" must end with the name of a tag"))
             }
-            Some(&(key, _, kind, format)) => {
-                Ok(Selector { key, kind, tag: lower(tag).collect(), needs_format_4: format >= 4 })
-            }
+            Some(&(key, _, kind)) => Ok(Selector { key, kind, tag: lower(tag).collect() }),
             None => {
                 let known: Vec<&str> = KEYS.iter().map(|(_, name, ..)| *name).collect();
                 Err(format!("the key \"{name}\" is not supported; use {}", known.join(", ")))

@@ -87,12 +87,6 @@ impl Pattern {
         Pattern { tokens, ignores_case: self.ignores_case }.matches_plain(text)
     }
 
-    pub(crate) fn needs_format_4(&self) -> bool {
-        self.tokens.iter().any(|token| {
-            matches!(token, Token::Variable(v) if v.key.needs_format_4 || v.default.is_some())
-        })
-    }
-
     /// Whether `text` matches a pattern without variables. Only the last `*` is ever retried, so
     /// this takes at most the product of both lengths.
     pub(crate) fn matches_plain(&self, text: &str) -> bool {
@@ -160,15 +154,12 @@ pub(crate) fn arn(text: &str) -> Option<Arn<'_>> {
 #[derive(Clone, Debug)]
 pub(crate) struct ArnPattern {
     parts: [Pattern; 3],
-    needs_format_4: bool,
 }
 
 impl ArnPattern {
     pub(crate) fn parse(text: &str, syntax: Syntax) -> Result<ArnPattern, String> {
         // The names of variables have colons, so the text is split after they were read.
-        let whole = Pattern::parse(text, syntax)?;
-        let needs_format_4 = whole.needs_format_4();
-        let Pattern { tokens, ignores_case } = whole;
+        let Pattern { tokens, ignores_case } = Pattern::parse(text, syntax)?;
         let parts: Vec<&[Token]> = tokens.splitn(6, |token| *token == Token::Char(':')).collect();
         // A wildcard at the end also stands for the parts that are missing.
         let is_whole = parts.len() == 6 || tokens.last() == Some(&Token::Any);
@@ -182,11 +173,7 @@ impl ArnPattern {
             let tokens = parts.get(at).map_or_else(|| vec![Token::Any], |part| part.to_vec());
             Pattern { tokens, ignores_case }
         });
-        Ok(ArnPattern { parts, needs_format_4 })
-    }
-
-    pub(crate) fn needs_format_4(&self) -> bool {
-        self.needs_format_4
+        Ok(ArnPattern { parts })
     }
 
     pub(crate) fn matches(&self, arn: Arn<'_>, request: &Request<'_>) -> bool {

@@ -44,7 +44,6 @@ pub struct PolicyError(String);
 #[derive(Clone, Debug)]
 pub struct Policy {
     statements: Vec<Statement>,
-    needs_format_4: bool,
 }
 
 /// The value of a member like `Action`, or of its opposite like `NotAction`.
@@ -133,11 +132,6 @@ impl Statement {
         })
     }
 
-    fn needs_format_4(&self) -> bool {
-        self.resources.items.iter().any(ArnPattern::needs_format_4)
-            || self.conditions.iter().any(Condition::needs_format_4)
-    }
-
     /// Whether it applies to `request`, and how closely it names the principal.
     fn applies(&self, request: &Request<'_>) -> Match {
         let arn = [request.resource_service(), request.account, request.resource];
@@ -171,14 +165,8 @@ impl Policy {
     /// Reads a policy that was checked when it was stored. One that this release cannot read,
     /// because a later release wrote it, denies everything.
     pub fn stored(text: &str, kind: Kind) -> Policy {
-        let deny_all = |_| Policy { statements: vec![Statement::DENY_ALL], needs_format_4: false };
+        let deny_all = |_| Policy { statements: vec![Statement::DENY_ALL] };
         read_policy(text, kind, false).unwrap_or_else(deny_all)
-    }
-
-    /// Whether releases before data format 4 cannot read it. If one of them led, the policy would
-    /// deny everything.
-    pub fn needs_format_4(&self) -> bool {
-        self.needs_format_4
     }
 
     /// Whether its answer to the same request can change as time passes.
@@ -220,11 +208,10 @@ fn read_policy(text: &str, kind: Kind, is_new: bool) -> Result<Policy, String> {
     };
     let Some(all) = members.get("Statement") else {
         // SQS itself writes such policies.
-        let empty = Policy { statements: Vec::new(), needs_format_4: true };
+        let empty = Policy { statements: Vec::new() };
         return (kind == Kind::Resource).then_some(empty).ok_or("Statement is missing".into());
     };
     let statements: Vec<_> =
         items(all).iter().zip(1_usize..).map(read).collect::<Result<_, _>>()?;
-    let needs_format_4 = statements.iter().any(Statement::needs_format_4);
-    Ok(Policy { statements, needs_format_4 })
+    Ok(Policy { statements })
 }

@@ -170,22 +170,6 @@ fn what_is_not_understood_is_refused_and_denies_everything_if_stored() {
 }
 
 #[test]
-fn policies_that_older_releases_refuse_need_format_4() {
-    let needs = |text: &str| Policy::parse(text, Kind::Resource).expect(text).needs_format_4();
-    assert!(needs(r#"{"Id":"default"}"#));
-    for (cell, expected) in [
-        (r#"StringEquals aws:SourceAccount "${aws:username}""#, false),
-        (r#"StringEquals aws:SourceVpce "x""#, true),
-        (r#"StringEquals aws:username "${aws:PrincipalTag/a}""#, true),
-        (r#"ArnLike aws:SourceArn "arn:aws:sns:*:*:${aws:PrincipalTag/a}""#, true),
-        (r#""Resource":"arn:aws:sqs:${aws:RequestedRegion}:*:*""#, true),
-        (r#""Resource":"arn:aws:sqs:*:*:${aws:username, 'a'}""#, true),
-    ] {
-        assert_eq!(needs(&document(&[statement("Allow", cell)])), expected, "{cell}");
-    }
-}
-
-#[test]
 fn malformed_organizations_and_endpoints_are_refused() {
     for text in ["", "a1b2", "o-", "o-1/ou-3", "o-1//", "o-1/r-2/*"] {
         assert!(text.parse::<Organization>().is_err(), "{text}");
