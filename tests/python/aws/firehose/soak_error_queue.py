@@ -8,18 +8,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from botocore.exceptions import ClientError
 
-from anywhere import SHARED_SECRET, wait_for_sqs
+from anywhere import SHARED_SECRET
 from broker import Broker
 from cluster import Cluster
-from releases import release_binary_or_skip
 from wire import connect
 
 from .destinations import processing, processor
 from .objects import ERROR_QUEUE, ROLE, Bucket, settings
 from .programs import KEY, Minio, PostgreSql, running_minio, running_postgresql
-from .streams import DeliveryStream, Store, client, to_bucket
+from .streams import DeliveryStream, client, to_bucket
 from .suite_operators import Operator
 
 pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
@@ -103,35 +101,3 @@ def test_keys_that_minio_refuses_stop_nothing(minio: Minio, tmp_path: Path) -> N
         status = stream.wait_for(broker, delivered=1, error_records=1, failed_attempts=0)
         assert status["error_queue"]["records"] == 1
         assert len(bucket.objects("group=/aws/lambda/checkout/")) == 1
-
-
-def test_the_error_queue_waits_for_the_last_node_of_an_upgrade(tmp_path: Path) -> None:
-    gunzip = processing(processor("Decompression"))
-    with (
-        Store().running() as store,
-        contextlib.closing(Cluster(tmp_path, settings(store.url) | CLUSTER)) as cluster,
-    ):
-        store.denied = ("errors/",)
-        cluster.lay_out()
-        for node in cluster.nodes.values():
-            node.program = release_binary_or_skip("b81cc1e0")
-        cluster.heal()
-        cluster.wait_for_guest()
-
-        def upgrade(number: int) -> Broker:
-            cluster.nodes[number].stop()
-            cluster.nodes[number].program = None
-            cluster.heal()
-            leader = cluster.transfer(1)
-            wait_for_sqs(cluster)
-            return leader
-
-        leader = upgrade(1)
-        with pytest.raises(ClientError, match="finish the upgrade"):
-            DeliveryStream(client(leader), to_bucket("one", **ERROR_QUEUE))
-        destination = to_bucket("one", ErrorOutputPrefix="errors/", **gunzip)
-        stream = DeliveryStream(client(leader), destination)
-        stream.put(b"plain")
-        assert stream.wait_until(leader, lambda now: now["failed_attempts"])["lag"] == 1
-        upgrade(2)
-        stream.wait_until(upgrade(3), lambda now: now["error_queue"]["records"] == 1)

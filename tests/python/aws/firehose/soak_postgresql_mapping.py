@@ -6,14 +6,15 @@ import pytest
 
 from broker import Broker
 from helpers import eventually
+from kinesis.objects import Stream
 from releases import release_binary_or_skip
 
 from .destinations import processing
 from .objects import PATIENCE_S, settings
 from .programs import running_postgresql
-from .streams import client
+from .streams import client, from_kinesis
 from .suite_operators import Operator
-from .tables import Table, encoded, set_options, to_table, update
+from .tables import Table, encoded, import_legacy, set_options, update
 
 pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(300)]
 
@@ -269,63 +270,81 @@ def test_a_wrong_key_blames_no_record(broker, server, key, error):
     assert error in stream.wait_for(broker, state="retrying", error_records=0)["last_error"]
 
 
-def check_legacy_until_switched(broker, table, stream):
-    def findings():
-        return Operator(broker).findings("delivery_stream", stream.name)
-
-    record = encoded({"at": TEN, "deviceId": "a"})
-    update(stream, RetryOptions={"DurationInSeconds": 60})
-    stream.put(*record)
-    assert stream.wait_for(broker, delivered=1)["database"]["mapping"] == "legacy"
-    eventually(lambda: "Europe/Berlin" in str(findings()), PATIENCE_S)
-    set_options(stream, "JSON 'auto' MAPPING 'standard'")
-    stream.put(*record)
-    stream.wait_for(broker, delivered=2)
-    assert table.rows("at::text, deviceid, n") == [
-        ("2026-01-01 09:00:00+00", None, None),
-        (f"{TEN}+00", "a", 7),
+def test_local_times_are_read_in_their_zone(broker, server):
+    table = Table(server, "id serial, a timestamptz, b timestamp, c date")
+    stream = table.stream(broker, "JSON 'auto' TIMEZONE 'Asia/Tokyo'")
+    local = "2026-01-02 05:00:00"
+    times = [local, "2026-01-01T20:00:00Z", "2026-01-01 21:00:00+01:00", 1767297600]
+    stream.put(*encoded(*({"a": it, "b": it} for it in times), {"c": 1767297600}))
+    stream.wait_for(broker, delivered=5, error_records=0)
+    assert table.rows("a::text, b::text, c::text", "id") == [
+        *[("2026-01-01 20:00:00+00", local, None)] * 4,
+        (None, None, "2026-01-02"),
     ]
-    eventually(lambda: not findings(), PATIENCE_S)
 
 
 LEGACY_COLUMNS = "at timestamptz, deviceId text, n int DEFAULT 7"
+RECORD = {"at": TEN, "deviceId": "a"}
 
 
-def test_an_old_export_keeps_its_mapping(broker, server):
-    table = Table(server, LEGACY_COLUMNS)
-    stream = table.stream(broker)
-    stream.delete_delivery_stream()
-    entry = {"vhost": "/", "name": stream.name, "destination": to_table(table.url, "JSON 'auto'")}
-    Operator(broker).api("POST", "definitions", {"delivery_streams": [entry]})
-    check_legacy_until_switched(broker, table, stream)
+def resume_in_berlin(broker, table, stream):
+    """Puts one record while it is paused, and waits until that is loaded."""
 
-
-def test_the_legacy_mapping_reports_replaced_ids(broker, server):
     def findings():
         return str(Operator(broker).findings("delivery_stream", stream.name))
 
-    table = Table(server, "id int GENERATED ALWAYS AS IDENTITY, n int")
+    before = table.rows()
+    stream.put(*encoded(RECORD))
+    stream.wait_for(broker, state="paused", lag=1)
+    eventually(lambda: "legacy mapping" in findings(), PATIENCE_S)
+    set_options(stream, "JSON 'auto' TIMEZONE 'Europe/Berlin'")
+    time.sleep(2)
+    assert table.rows() == before
+    Operator(broker).cli("delivery-streams", "resume", stream.name)
+    stream.wait_for(broker, delivered=1, lag=0)
+    eventually(lambda: findings() == "{}", PATIENCE_S)
+
+
+def test_an_old_export_waits_until_it_is_resumed(broker, server):
+    table = Table(server, LEGACY_COLUMNS)
     stream = table.stream(broker)
-    stream.delete_delivery_stream()
-    entry = {"vhost": "/", "name": stream.name, "destination": to_table(table.url, "JSON 'auto'")}
-    Operator(broker).api("POST", "definitions", {"delivery_streams": [entry]})
-    stream.put(*encoded({"id": 4711, "n": 1}))
-    eventually(lambda: "delivery_stream_identity" in findings(), PATIENCE_S)
-    set_options(stream, "JSON 'auto' MAPPING 'standard'")
-    stream.put(*encoded({"id": 4712, "n": 2}))
-    stream.wait_for(broker, delivered=2)
-    assert table.rows() == [(1, 1), (4712, 2)]
-    eventually(lambda: "delivery_stream_identity" not in findings(), PATIENCE_S)
+    import_legacy(broker, stream)
+    resume_in_berlin(broker, table, stream)
+    assert table.rows("at::text, deviceid, n") == [("2026-01-01 09:00:00+00", "a", 7)]
 
 
-def test_an_upgrade_keeps_the_mapping(tmp_path, server):
+def test_a_source_keeps_the_records_of_a_paused_delivery_stream(broker, server):
+    operator, table = Operator(broker), Table(server, "n int")
+    source = Stream(client(broker, "kinesis"))
+    stream = table.stream(broker, **from_kinesis(source.arn))
+    import_legacy(broker, stream)
+    stream.wait_for(broker, state="paused", retention_seconds=None)
+    policy = {"pattern": f"^{source.name}-", "apply-to": "streams", "definition": {"max-length-bytes": 0}}
+    operator.api("PUT", f"policies/%2F/{source.name}", policy)
+    records = encoded(*({"n": n} for n in range(3)))
+    source.put_records(Records=[{"Data": it, "PartitionKey": "k"} for it in records])
+    # Longer than a record stays without a hold, and than a delivery stream may be behind.
+    time.sleep(12)
+    stream.wait_for(broker, lag=3, lost=0)
+    operator.cli("delivery-streams", "resume", stream.name)
+    stream.wait_for(broker, delivered=3, lost=0, retention_seconds=86_400)
+    assert table.rows() == [(0,), (1,), (2,)]
+
+
+def test_an_upgrade_keeps_the_position(tmp_path, server):
     table = Table(server, LEGACY_COLUMNS)
     broker = Broker(tmp_path / "data", settings(""))
-    broker.program = release_binary_or_skip("9bf23afd")
+    broker.program = release_binary_or_skip()
     with broker:
-        stream = table.stream(broker)
+        stream = table.stream(broker, "JSON 'auto' MAPPING 'legacy'")
+        stream.put(*encoded(RECORD))
+        stream.wait_for(broker, delivered=1, lag=0)
         broker.stop()
         broker.program = None
         broker.start()
         stream.firehose = client(broker)
-        check_legacy_until_switched(broker, table, stream)
+        resume_in_berlin(broker, table, stream)
+    assert table.rows("at::text, deviceid, n", "n") == [
+        ("2026-01-01 09:00:00+00", "a", 7),
+        ("2026-01-01 09:00:00+00", None, None),
+    ]

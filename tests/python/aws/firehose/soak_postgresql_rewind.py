@@ -410,7 +410,7 @@ def test_a_loss_is_reported_until_it_is_acknowledged(tmp_path, table, loss):
         assert "delivery_stream_losses" in str(operator.get("activity"))
         restart()
         database = stream.status(broker)["database"]
-        assert not any(value for name, value in database.items() if name != "mapping"), database
+        assert not any(database.values()), database
 
 
 @pytest.mark.parametrize("deletes_positions", [False, True])

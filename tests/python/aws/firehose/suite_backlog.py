@@ -10,11 +10,10 @@ from broker import Broker
 from faults import Shim
 from helpers import eventually
 from kinesis.objects import Stream
-from releases import release_binary_or_skip
 from sns.objects import Topic
 from wire import refused
 
-from .objects import ERROR_QUEUE, PATIENCE_S, ROLE, settings
+from .objects import PATIENCE_S, ROLE, settings
 from .streams import LONG_BUFFERING, DeliveryStream, Store, client, from_kinesis, to_bucket
 from .suite_operators import Operator
 
@@ -57,13 +56,12 @@ def kept(broker: Broker, stream: DeliveryStream) -> int:
     return next(it["messages"] for it in queues if it["name"].endswith(f"firehose.{stream.name}"))
 
 
-@pytest.mark.parametrize(("own", "limits"), [({}, [1 << 30, None]), ({"aws.firehose.backlog_bytes": LIMIT}, [LIMIT] * 2)])
-def test_the_flag_decides_only_the_default_limit(tmp_path, store, own, limits):
+@pytest.mark.parametrize(("given", "limit"), [(None, 1 << 30), ("auto", 1 << 30), (LIMIT, LIMIT)])
+def test_the_limit_defaults_to_1_gib(tmp_path, store, given, limit):
+    own = {"aws.firehose.backlog_bytes": given} if given else {}
     with Broker(tmp_path / "data", settings(store.url) | own) as broker:
-        stream, operator = DeliveryStream(client(broker), to_bucket("one")), Operator(broker)
-        for is_enabled, limit in zip([True, False], limits, strict=True):
-            operator.api("PUT", "behaviours/pipeline-defaults", {"enabled": is_enabled})
-            assert operator.get(f"delivery-streams/%2F/{stream.name}").get("lag_bytes_max") == limit
+        stream = DeliveryStream(client(broker), to_bucket("one"))
+        assert stream.status(broker)["lag_bytes_max"] == limit
 
 
 @moves_the_clock
@@ -149,34 +147,6 @@ def test_a_backlog_keeps_its_time_partitions_in_a_repeat(broker: Broker, store: 
     for bucket in "one", "backup":
         objects = sorted({(key, body) for key, body in store.wait(bucket) if body != b"first"})
         assert [(key[:10], body) for key, body in objects] == [(dates[0], b"ab"), (dates[1], b"cd")]
-
-
-@moves_the_clock
-@pytest.mark.soak
-def test_the_backlog_and_the_plan_of_0_4_0_survive_a_late_upgrade(
-    tmp_path: Path, store: Store
-) -> None:
-    old = Broker(tmp_path / "data", settings(store.url))
-    old.program = release_binary_or_skip("9bf23afd")
-    by_second = {"Prefix": "!{timestamp:HH-mm-ss}/"} | ERROR_QUEUE
-    hints = {"SizeInMBs": 1, "IntervalInSeconds": 900}
-    store.down.add("one")
-    with old as broker:
-        stream = DeliveryStream(client(broker), to_bucket("one", BufferingHints=hints, **by_second))
-        stream.put(b"a")
-        # More than a new plan would put into one object.
-        time.sleep(3)
-        stream.put(b"b")
-        stream.update(BufferingHints=hints | {"IntervalInSeconds": 0})
-        planned = store.wait("one")[0]
-        stream.put(b"c")
-        broker.kill()
-        broker.program = None
-        store.down.clear()
-        restart_days_later(broker, 3)
-        stream.wait_for(broker, delivered=3, lost=0)
-    *repeats, (_, last) = store.wait("one")
-    assert (set(repeats), planned[1], last) == ({planned}, b"ab", b"c")
 
 
 def test_expired_records_are_reported_until_they_are_acknowledged(broker: Broker) -> None:

@@ -192,10 +192,6 @@ def test_a_broker_without_s3_delivers(tmp_path: Path) -> None:
             assert "BucketARN" in str(
                 operator.api("PUT", path, {member: search | needs_bucket}, status=400)
             )
-        flag = "firehose-without-s3"
-        operator.api("PUT", f"behaviours/{flag}", {"enabled": False})
-        assert flag in str(operator.api("PUT", path, {member: search}, status=400))
-        operator.api("PUT", f"behaviours/{flag}", {"enabled": True})
         operator.api("PUT", path, {member: search | {"BufferingHints": NO_BUFFERING}})
         definitions = operator.get("definitions")
         operator.api("DELETE", path)

@@ -8,14 +8,13 @@ from botocore.exceptions import ClientError
 
 from broker import Broker
 from kinesis.objects import Stream
-from kinesis.suite_restore import back_up
 
 from .destinations import Endpoint
 from .objects import NO_BUFFERING, ROLE, settings
 from .streams import DeliveryStream, Store, client, from_kinesis, to_bucket
 from .suite_error_queue import settled
 from .suite_operators import Operator
-from .tables import describe, set_options, to_table
+from .tables import describe, import_legacy, set_options, to_table
 
 NOWHERE = "jdbc:postgresql://127.0.0.1:1/shop?sslmode=disable"
 
@@ -100,38 +99,43 @@ def test_documents_that_exist_do_not_count_as_delivered(broker):
         settled(broker, stream, 0, delivered=4, skipped=2)
 
 
-def test_the_mapping_survives_updates_exports_and_backups(broker):
-    def mappings():
-        return [stream.status(broker)["database"]["mapping"] for stream in (old, new)]
+def test_a_pause_survives_updates_imports_and_restarts(broker):
+    def paused():
+        return [stream.status(broker)["state"] == "paused" for stream in (old, new)]
 
     operator, destination = Operator(broker), to_table(NOWHERE, "CSV")
     old, new = (DeliveryStream(client(broker), name=name, **destination) for name in ("a", "b"))
-    old.delete_delivery_stream()
-    # As 0.4.0 exports them.
-    entries = [{"vhost": "/", "name": name, "destination": destination} for name in ("a", "b")]
-    operator.api("POST", "definitions", {"delivery_streams": entries})
+    import_legacy(broker, old)
+    assert "legacy mapping" in old.status(broker)["pause_reason"]
+    new.delete_delivery_stream()
+    by_hand = [{"vhost": "/", "name": name, "destination": destination} for name in ("a", "b")]
+    operator.api("POST", "definitions", {"delivery_streams": by_hand})
     for stream in (old, new):
         set_options(stream, "JSON 'auto'")
         assert "mapping" not in str(describe(stream)).lower()
-    assert mappings() == ["legacy", "standard"]
+    assert paused() == [True, False]
 
     exported = json.dumps(operator.get("definitions")["delivery_streams"])
     old.delete_delivery_stream()
     new.delete_delivery_stream()
     entries = json.loads(exported.replace("********", "s3cret"))
     operator.api("POST", "definitions", {"delivery_streams": entries})
-    backup = back_up(broker)
-    broker.kill()
-    broker.data_dir = backup
-    broker.start()
-    assert mappings() == ["legacy", "standard"]
+    broker.restart()
+    assert paused() == [True, False]
 
     old.firehose = client(broker)
-    with pytest.raises(ClientError, match="require MAPPING 'standard'"):
-        set_options(old, "JSON 'auto' ON CONFLICT DO NOTHING")
     set_options(old, "JSON 'auto' MAPPING 'standard'")
     set_options(old, "JSON 'auto'")
-    assert mappings() == ["standard", "standard"]
+    assert paused() == [False, False]
+
+
+def test_the_same_import_does_not_pause_a_resumed_delivery_stream(broker):
+    operator, stream = Operator(broker), DeliveryStream(client(broker), **to_table(NOWHERE, "CSV"))
+    document = import_legacy(broker, stream)
+    assert "legacy mapping" in str(operator.cli("delivery-streams", "show", stream.name))
+    operator.cli("delivery-streams", "resume", stream.name)
+    operator.api("POST", "definitions", document)
+    assert stream.status(broker)["pause_reason"] is None
 
 
 def test_invalid_options_are_refused(broker):
@@ -142,7 +146,8 @@ def test_invalid_options_are_refused(broker):
         "ON CONFLICT (id) DO UPDATE SET a",
         "ON CONFLICT DO NOTHING ON CONFLICT DO NOTHING",
         "MAPPING 'new'",
-        "MAPPING 'legacy' TIMEFORMAT 'epochsecs'",
+        "MAPPING 'legacy'",
+        "TIMEZONE 'Europe/Nowhere'",
         "TIMEFORMAT 'YYYY'",
     ):
         with pytest.raises(ClientError, match="CopyOptions"):

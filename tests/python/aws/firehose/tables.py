@@ -7,6 +7,7 @@ from wire import connect
 
 from .objects import ERROR_QUEUE, ROLE
 from .streams import DESTINATION_ID, DeliveryStream, client, to_bucket
+from .suite_operators import Operator
 
 
 def to_table(url, options, columns="", **s3):
@@ -40,6 +41,18 @@ def update(stream, **changes):
 
 def set_options(stream, options):
     update(stream, CopyCommand={"DataTableName": "t", "CopyOptions": options})
+
+
+def import_legacy(broker, stream):
+    """Replaces the delivery stream by its export from a release that had the legacy mapping."""
+    operator = Operator(broker)
+    exported = json.loads(json.dumps(operator.get("definitions")).replace("********", "s3cret"))
+    [entry] = [it for it in exported["delivery_streams"] if it["name"] == stream.name]
+    del entry["destination"]["PostgreSqlMapping"]
+    stream.delete_delivery_stream()
+    document = {"product_name": "Isthmus", "product_version": "0.4.0", "delivery_streams": [entry]}
+    operator.api("POST", "definitions", document)
+    return document
 
 
 def encoded(*records):

@@ -136,20 +136,12 @@ def test_openwire_gets_an_exception(broker: Broker, stream: Stream) -> None:
             jms.receive()
 
 
-@pytest.mark.parametrize("enabled", [False, True])
-def test_stomp_gets_an_error_with_the_flag(broker: Broker, stream: Stream, enabled: bool) -> None:
+def test_stomp_gets_an_error(broker: Broker, stream: Stream) -> None:
     split(stream)
-    api(broker, "PUT", "behaviours/shard-end", {"enabled": enabled})
-    try:
-        with Stomp(broker.ports["stomp"]) as stomp:
-            stomp.subscribe(f"/amq/queue/{stream.name}-0", **FROM_FIRST)
-            assert [stomp.read("MESSAGE").body for _ in BODIES] == BODIES
-            if enabled:
-                assert ENDED in stomp.read("ERROR").body.decode()
-            else:
-                stomp.request("UNSUBSCRIBE", id="s")
-    finally:
-        api(broker, "PUT", "behaviours/shard-end", {"enabled": True})
+    with Stomp(broker.ports["stomp"]) as stomp:
+        stomp.subscribe(f"/amq/queue/{stream.name}-0", **FROM_FIRST)
+        assert [stomp.read("MESSAGE").body for _ in BODIES] == BODIES
+        assert ENDED in stomp.read("ERROR").body.decode()
 
 
 @pytest.mark.parametrize(("levels", "end"), [("/#", ""), ("/+", "/")])

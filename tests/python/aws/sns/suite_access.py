@@ -142,14 +142,13 @@ def test_an_administrator_purges_an_outbox(
     assert queue.messages(1) == ["taken over"]
 
 
-def test_without_client_defaults_messages_for_a_deleted_user_are_dropped_and_counted(
+def test_deleting_a_user_warns_of_its_subscriptions(
     tmp_path: Path, name: str
 ) -> None:
     with Broker(tmp_path / "data") as broker:
         sns, sqs = sns_and_sqs(broker)
-        topic, dead = Topic(sns), Queue(sqs)
-        queue = Topic(user(broker, name), topic.name).queue(sqs, RedrivePolicy=dead.as_redrive)
-        api(broker, "PUT", "behaviours/client-defaults", {"enabled": False})
+        topic = Topic(sns)
+        Topic(user(broker, name), topic.name).queue(sqs)
         bridge = {"src-queue": "in", "dest-queue": "out"}
         api(broker, "PUT", "parameters/shovel/%2F/copy", {"value": bridge})
         owned = api(broker, "GET", "users/guest/owned")[1]
@@ -159,11 +158,6 @@ def test_without_client_defaults_messages_for_a_deleted_user_are_dropped_and_cou
         command = [binary(), "users", "--url", url, "delete", name]
         deletion = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
         assert warning in deletion.stderr and "bridge" not in deletion.stderr
-        topic.publish("nobody's")
-        eventually(lambda: topic.status(broker)["dropped"] == 1)
-        topic.subscribe(queue.arn)
-        topic.publish("taken over")
-        assert (queue.messages(1), dead.messages()) == (["taken over"], [])
 
 
 def test_the_policy_of_a_queue_decides_each_delivery(

@@ -7,7 +7,6 @@ import urllib.request
 import pika
 
 from broker import Broker
-from test_mqtt import api
 
 from .objects import Topic, sns_and_sqs, verify
 
@@ -50,24 +49,17 @@ def test_a_publish_is_signed_once_for_all_queues(tmp_path, cluster_url):
         assert signatures(broker) == 0
 
 
-def test_the_setting_overrides_the_flag(tmp_path):
+def test_signing_can_be_disabled(tmp_path):
     with Broker(tmp_path / "data") as broker:
         sns, sqs = sns_and_sqs(broker)
         topic = Topic(sns)
         queue = topic.queue(sqs)
-        for setting, flag, is_signed in [
-            ("auto", True, True),
-            ("auto", False, False),
-            ("true", False, True),
-            ("false", True, False),
-        ]:
-            if broker.settings.setdefault("aws.sns.sign_for_queues", "auto") != setting:
-                broker.settings["aws.sns.sign_for_queues"] = setting
-                broker.restart()
-            api(broker, "PUT", "behaviours/signed-envelopes", {"enabled": flag})
+        for setting, is_signed in [("auto", True), ("false", False), ("true", True)]:
+            broker.settings["aws.sns.sign_for_queues"] = setting
+            broker.restart()
             topic.publish("a")
             [envelope] = queue.envelopes(1)
-            assert FIELDS & set(envelope) == (FIELDS if is_signed else set()), (setting, flag)
+            assert FIELDS & set(envelope) == (FIELDS if is_signed else set()), setting
 
 
 def test_the_certificate_url_can_name_another_host(tmp_path, cluster_url):

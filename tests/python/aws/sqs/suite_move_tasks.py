@@ -60,17 +60,6 @@ def test_each_redrive_gives_a_new_id_and_timestamp(sqs, name):
     assert fail_all(sqs, dead)[0]["MessageId"] == seen[-1]["MessageId"]
 
 
-def test_without_the_flag_the_id_stays(broker, sqs, name):
-    source, dead, [before] = with_dead_letters(sqs, name, 1)
-    api(broker, "PUT", "behaviours/aws-semantics", {"enabled": False})
-    try:
-        sqs.start_message_move_task(SourceArn=arn(sqs, dead))
-        assert outcome(sqs, dead) == ("COMPLETED", 1, 1)
-    finally:
-        api(broker, "PUT", "behaviours/aws-semantics", {"enabled": True})
-    assert fail_all(sqs, source)[0]["MessageId"] == before["MessageId"]
-
-
 def test_messages_without_a_source_fail_the_task_and_stay(sqs, name):
     source, dead, _ = with_dead_letters(sqs, name, 2)
     sqs.send_message(QueueUrl=dead, MessageBody="direct")

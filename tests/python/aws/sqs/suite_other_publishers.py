@@ -3,10 +3,7 @@
 import pika
 import pytest
 
-from broker import Broker
 from helpers import get_all
-from test_mqtt import api
-from wire import connect
 
 DURABLE = pika.BasicProperties(delivery_mode=2)
 
@@ -51,19 +48,3 @@ def test_a_transaction_with_a_larger_body_fails(sqs, name, channel):
     channel.basic_publish("", name, b"x" * 1025, DURABLE)
     with pytest.raises(pika.exceptions.ChannelClosedByBroker):
         channel.tx_commit()
-
-
-def test_neither_applies_without_the_flag(tmp_path):
-    with (
-        Broker(tmp_path / "data") as broker,
-        pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection,
-    ):
-        sqs, channel = connect(f"http://127.0.0.1:{broker.ports['aws']}"), connection.channel()
-        attributes = {"MaximumMessageSize": "1024", "DelaySeconds": "600"}
-        url = sqs.create_queue(QueueName="q", Attributes=attributes)["QueueUrl"]
-        channel.confirm_delivery()
-        channel.basic_publish("", "q", b"delayed", DURABLE)
-        assert counts(sqs, url) == [0, 1]
-        api(broker, "PUT", "behaviours/sqs-queue-settings", {"enabled": False})
-        channel.basic_publish("", "q", b"x" * 1025, DURABLE)
-        assert counts(sqs, url) == [1, 1]

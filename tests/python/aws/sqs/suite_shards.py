@@ -47,14 +47,8 @@ def test_a_queue_does_not_become_a_shard(sqs, kinesis, name):
     kinesis.update_shard_count(**scaling)
 
 
-def test_only_the_flag_hides_shards_and_subscriptions(broker, sqs, kinesis, name):
+def test_shards_and_subscriptions_are_not_listed(broker, sqs, kinesis, name):
     kinesis.create_stream(StreamName=name, ShardCount=1)
     session = f"mqtt-subscription-{name}qos1"
     api(broker, "PUT", f"queues/%2F/{session}", {"durable": True})
     assert listed(sqs, name) + listed(sqs, session) == []
-    api(broker, "PUT", "behaviours/aws-semantics", {"enabled": False})
-    try:
-        assert listed(sqs, name) + listed(sqs, session) == [f"{name}-0", session]
-        sqs.send_message(QueueUrl=f"{name}-0", MessageBody="a")
-    finally:
-        api(broker, "PUT", "behaviours/aws-semantics", {"enabled": True})
