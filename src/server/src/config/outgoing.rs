@@ -54,13 +54,9 @@ impl Outgoing {
         self.network.get_or_init(|| Network::new(&self.settings).map_err(OutgoingError)).clone()
     }
 
-    /// As [`Outgoing::network`], but always with the proxy variables: their feature flag is in the
-    /// data, which the command line lacks, and the broker cannot read before the key service answers.
-    ///
-    /// # Errors
-    /// If the CA file cannot be used.
+    /// As [`Outgoing::network`].
     pub(crate) fn network_with_variables(&self) -> Result<Network, isthmus_outbound::Error> {
-        Network::new(&self.settings).inspect(|network| network.follow_variables_while(|| true))
+        self.network().map_err(|error| error.0)
     }
 }
 

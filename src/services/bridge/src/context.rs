@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Client, Environment, Peer, User, decide};
 use isthmus_contract::Description;
-use isthmus_model::{Action, Behaviour, CommandError, Resource, Table, Value};
+use isthmus_model::{Action, CommandError, Resource, Table, Value};
 use isthmus_outbound::Connector;
 use isthmus_outbound::aws::{self, CredentialSource};
 use rand::seq::SliceRandom;
@@ -61,9 +61,7 @@ impl Context {
             ))
         })?;
         shared.config.allow(&vhost, trust, &definition).map_err(CommandError::Refused)?;
-        if shared.network.follows_variables() {
-            definition.follow_environment(&shared.network).map_err(CommandError::Invalid)?;
-        }
+        definition.follow_environment(&shared.network).map_err(CommandError::Invalid)?;
         let owner = match &plan.owner {
             Owner::User(name) => (shared.users)(name),
             _ => Arc::new(Itself("(bridge)".into())),
@@ -97,23 +95,6 @@ impl Context {
     /// The clock and random numbers.
     pub(crate) fn env(&self) -> &Environment {
         &self.shared.env
-    }
-
-    /// Whether the behaviour flag `fleet-protection` is enabled.
-    pub(crate) fn protects_fleets(&self) -> bool {
-        self.shared.broker.settings().borrow().is_enabled(Behaviour::FleetProtection)
-    }
-
-    /// Whether it drops what an exchange routes to no queue, as a RabbitMQ shovel does. Like that
-    /// shovel, it drops nothing for a missing exchange.
-    pub(crate) fn drops_like_shovel(&self) -> bool {
-        self.definition.is_plain_shovel
-            && self.shared.broker.settings().borrow().is_enabled(Behaviour::ClientDefaults)
-    }
-
-    /// Whether the behaviour flag `aws-semantics` is enabled.
-    pub(crate) fn has_aws_semantics(&self) -> bool {
-        self.shared.broker.settings().borrow().is_enabled(Behaviour::AwsSemantics)
     }
 
     /// Checks that a policymaker may still enter the bridge's virtual host, whose secrets it uses.

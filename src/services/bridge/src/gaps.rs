@@ -1,7 +1,6 @@
 //! When a bridge last skipped messages: those that its source had removed, or that had come back.
 //! It is a setting, so that the findings outlive a restart or a failover.
 
-use isthmus_broker::FORMAT_6;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
 use crate::context::Context;
@@ -44,7 +43,7 @@ pub(crate) async fn save(cx: &Context) -> Result<(), CommandError> {
     let (shared, key) = (&cx.shared, cx.key());
     let stored = Skipped::stored(shared, &key);
     let latest = stored.updated(&cx.meter.lock());
-    if latest == stored || shared.broker.format().in_use < FORMAT_6 {
+    if latest == stored {
         return Ok(());
     }
     let times = FIELDS.into_iter().zip([latest.gap_ms, latest.return_ms]);

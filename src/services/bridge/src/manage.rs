@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::bridges::{BridgeEndTest, BridgeTestResult};
-use isthmus_broker::{Client, Environment, FORMAT_5, User};
+use isthmus_broker::{Client, Environment, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
-use crate::definition::migration::ROLLBACK_IDS;
-use crate::definition::openwire::MESSAGE_IDS;
-use crate::definition::{Input, Output, Template};
+use crate::definition::{Input, Output};
 use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
@@ -226,25 +224,6 @@ impl Bridges {
             },
         };
         let cx = self.checked(key, &plan, "").await?;
-        if let Value::Map(keys) = &plan.value
-            && let Some(key) = [MESSAGE_IDS, ROLLBACK_IDS].iter().find(|it| keys.get(it).is_some())
-            && self.shared.broker.format().in_use < FORMAT_5
-        {
-            let text = format!("{key}: finish the cluster's upgrade first");
-            return Err(CommandError::Precondition(text));
-        }
-        if (cx.definition.changes.has_topic || Template::names_level(&plan.value))
-            && self.shared.broker.format().in_use <= FORMAT_5
-        {
-            let text = "dest-topic and ${topic.N}: finish the cluster's upgrade first";
-            return Err(CommandError::Precondition(text.to_owned()));
-        }
-        if let Some(key) = cx.definition.key_beyond_format_5()
-            && self.shared.broker.format().in_use <= FORMAT_5
-        {
-            let text = format!("{key}: for this value, finish the cluster's upgrade first");
-            return Err(CommandError::Precondition(text));
-        }
         let mut others = self.shared.plans();
         // Each move must be able to go back.
         let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);

@@ -63,7 +63,7 @@ fn prepare(cx: &Context, message: &mut Message) -> Fate {
     if !destination.has_typed_bodies {
         add_shape(message);
     }
-    if cx.definition.adds_topic && cx.protects_fleets() {
+    if cx.definition.adds_topic {
         // No publisher may forge it. SNS clients' messages go out as they were sent.
         message.remove_headers(|name| name == TOPIC);
         if message.aws_head().is_none() {

@@ -93,7 +93,6 @@ async fn follow_definitions(federation: &Federation) -> Option<()> {
             broker.cancel_links(queue).await?;
         }
         if must_store_scope || changes.affects_scope {
-            // A cluster that is being upgraded may refuse it. It is tried again.
             must_store_scope = scope::store(shared, new).await.is_err();
         }
         changes.started.iter().for_each(|inputs| inputs.start());
@@ -116,7 +115,7 @@ async fn name_cluster(shared: &Shared) {
     if stored.as_deref() != Some(&table)
         && let Ok(operator) = broker.operator().await
     {
-        // A cluster that is being upgraded may refuse it. It is tried again.
+        // If this fails, the next round stores it.
         operator.set(cluster_name_key(), Some(table)).await.ok();
     }
 }

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use crate::http::Origin;
 use crate::proxy::Proxies;
 use crate::tls::advice;
-use crate::{Error, Network, Pending, Proxy, Tls, isolation};
+use crate::{Error, Pending, Proxy, Tls, isolation};
 
 /// The default time allowed for connecting to one address, for a proxy's response, and for the TLS
 /// handshake.
@@ -45,8 +45,6 @@ pub struct Connector {
     is_well_known: fn(&str) -> bool,
     timeout: Option<Duration>,
     proxies: Option<Arc<Proxies>>,
-    /// Set if the proxies come from variables, which apply only while this network follows them.
-    variables_of: Option<Network>,
 }
 
 impl fmt::Debug for Connector {
@@ -56,7 +54,8 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// A connector that may connect to any address, and uses no proxy. [`Network`] has those that do.
+    /// A connector that may connect to any address, and uses no proxy. [`Network`](crate::Network)
+    /// has those that do.
     pub fn new(tls: Tls) -> Connector {
         Connector {
             tls,
@@ -65,7 +64,6 @@ impl Connector {
             is_well_known: |_| false,
             timeout: None,
             proxies: None,
-            variables_of: None,
         }
     }
 
@@ -117,8 +115,8 @@ impl Connector {
         Connector { is_well_known, ..self }
     }
 
-    pub(crate) fn with_proxies(self, proxies: Proxies, variables_of: Option<Network>) -> Connector {
-        Connector { proxies: Some(Arc::new(proxies)), variables_of, ..self }
+    pub(crate) fn with_proxies(self, proxies: Proxies) -> Connector {
+        Connector { proxies: Some(Arc::new(proxies)), ..self }
     }
 
     pub(crate) fn for_http2(self) -> Connector {
@@ -134,7 +132,7 @@ impl Connector {
     pub fn connect<'a>(&'a self, host: &'a str, port: u16, tls: bool) -> Pending<'a, Stream> {
         Box::pin(async move {
             let server = Origin::new(host, port, tls);
-            self.open(&server, self.proxy_now(&server)?).await
+            self.open(&server, self.proxy(&server)?).await
         })
     }
 
@@ -156,15 +154,7 @@ impl Connector {
         })
     }
 
-    /// The proxy for `server` at this moment.
-    pub(crate) fn proxy_now(&self, server: &Origin) -> Result<Option<&Proxy>, Error> {
-        match self.variables_of.as_ref().is_none_or(Network::follows_variables) {
-            true => self.proxy(server),
-            false => Ok(None),
-        }
-    }
-
-    /// The proxy for `server` while proxies apply.
+    /// The proxy for `server`.
     pub(crate) fn proxy(&self, server: &Origin) -> Result<Option<&Proxy>, Error> {
         self.proxies.as_ref().map_or(Ok(None), |proxies| proxies.of(server))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::proxy::Proxies;
 use crate::{Connector, Error, Proxy, Tls};
@@ -30,13 +30,12 @@ struct Inner {
     settings: NetworkSettings,
     tls: Tls,
     variables: BTreeMap<String, String>,
-    follows_variables: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// No proxy, and the system's CAs.
+/// No proxy, no environment variables, and the system's CAs.
 impl Default for Network {
     fn default() -> Network {
-        Network::of(NetworkSettings::default(), Tls::system(), process_variables())
+        Network::of(NetworkSettings::default(), Tls::system(), BTreeMap::new())
     }
 }
 
@@ -58,24 +57,11 @@ impl Network {
     }
 
     fn of(settings: NetworkSettings, tls: Tls, variables: BTreeMap<String, String>) -> Network {
-        Network(Arc::new(Inner { settings, tls, variables, follows_variables: OnceLock::new() }))
+        Network(Arc::new(Inner { settings, tls, variables }))
     }
 
-    #[cfg(test)]
-    pub(crate) fn without_variables() -> Network {
-        Network::of(NetworkSettings::default(), Tls::system(), BTreeMap::new())
-    }
-
-    /// Applies the proxy variables whenever `is_enabled` returns true. Without this call they are
-    /// ignored.
-    pub fn follow_variables_while(&self, is_enabled: impl Fn() -> bool + Send + Sync + 'static) {
-        self.0.follows_variables.get_or_init(|| Box::new(is_enabled));
-    }
-
-    /// See [`Network::follow_variables_while`].
-    pub fn follows_variables(&self) -> bool {
-        self.0.follows_variables.get().is_some_and(|is_enabled| is_enabled())
-    }
+    /// Has no effect: the proxy variables always apply.
+    pub fn follow_variables_while(&self, _: impl Fn() -> bool + Send + Sync + 'static) {}
 
     /// A connector with the configured proxy and CAs, for addresses that the operator has chosen,
     /// such as push providers and SMS gateways. [`aws::Service`](crate::aws::Service) is for AWS.
@@ -95,7 +81,7 @@ impl Network {
         }
         let listed = self.proxy_variable("no_proxy").unwrap_or_default().split(',');
         let exceptions = listed.map(str::to_owned).chain(no_proxy.iter().cloned()).collect();
-        direct.with_proxies(Proxies { secure, plain, exceptions }, Some(self.clone()))
+        direct.with_proxies(Proxies { secure, plain, exceptions })
     }
 
     /// As [`Network::connector`], but ignores the variables.
@@ -126,7 +112,7 @@ impl Network {
     fn through(&self, direct: Connector, proxy: Option<&Proxy>) -> Connector {
         let Some(proxy) = proxy else { return direct };
         let (proxy, exceptions) = (Some(Ok(proxy.clone())), self.0.settings.no_proxy.clone());
-        direct.with_proxies(Proxies { secure: proxy.clone(), plain: proxy, exceptions }, None)
+        direct.with_proxies(Proxies { secure: proxy.clone(), plain: proxy, exceptions })
     }
 
     /// An environment variable, unless it is empty.

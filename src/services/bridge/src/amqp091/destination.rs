@@ -337,12 +337,7 @@ impl Destination for AmqpDestination {
                 // The exchange of one message is missing.
                 Verdict::blame(verdicts, &failure);
                 if let [only] = verdicts {
-                    let state = if self.cx.drops_like_shovel() {
-                        State::Refused
-                    } else {
-                        State::Unroutable
-                    };
-                    *only = Verdict::Retry(Failure { state, ..failure });
+                    *only = Verdict::Retry(Failure { state: State::Unroutable, ..failure });
                 }
             } else {
                 return Err(failure);

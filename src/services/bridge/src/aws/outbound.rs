@@ -15,7 +15,6 @@ use base64::engine::general_purpose::STANDARD;
 use isthmus_api::frameworks::Framework;
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::head::Field;
-use isthmus_model::Behaviour;
 
 use self::content::Content;
 use self::fit::{Fitted, Room};
@@ -68,7 +67,7 @@ pub(crate) fn entry<'m>(
     how: &Sending,
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
-    build(message, service, how, pointer, Demands::default())
+    build(message, service, how, pointer, false)
 }
 
 /// As [`entry`], corrected by what the bridge has sent before.
@@ -79,17 +78,15 @@ pub(super) fn entry_to_send<'m>(
     how: &Sending,
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
-    let passes = cx.shared.broker.settings().borrow().is_enabled(Behaviour::BridgePassthrough);
-    let demands = Demands { path: false, ten_attributes: !passes };
-    let mut entry = build(message, service, how, pointer.clone(), demands)?;
+    let mut entry = build(message, service, how, pointer.clone(), false)?;
     if entry.lacks_path
         && cx.definition.hops > 0
         && cx.meter.history.may_be_looping(message, &entry)
     {
-        entry = build(message, service, how, pointer, Demands { path: true, ..demands })?;
+        entry = build(message, service, how, pointer, true)?;
     }
     if let Some((id, sent_ms)) = senders_id(message, &entry, how)
-        && !(passes && cx.meter.history.may_use_id(id, sent_ms, cx.env().now_ms()))
+        && !cx.meter.history.may_use_id(id, sent_ms, cx.env().now_ms())
     {
         entry.message_deduplication_id = Some(own_id(message));
     }
@@ -129,21 +126,13 @@ fn deduplication_id(message: &Message, how: &Sending) -> String {
     id.filter(|id| !id.is_empty()).map_or_else(|| own_id(message), |id| legal_id(&id))
 }
 
-/// What an entry must have beyond the bridge's definition.
-#[derive(Clone, Copy, Default)]
-struct Demands {
-    /// The mark for loop detection.
-    path: bool,
-    /// At most ten attributes, also if an SNS client has published more.
-    ten_attributes: bool,
-}
-
+/// With `needs_path`, the mark for loop detection is a required attribute.
 fn build<'m>(
     message: &'m Message,
     service: &Service,
     how: &Sending,
     pointer: Option<String>,
-    demands: Demands,
+    needs_path: bool,
 ) -> Result<Entry<'m>, String> {
     if let Some(framework) = how.refuses_frameworks.then(|| framework(message)).flatten() {
         return Err(framework.refusal());
@@ -160,8 +149,7 @@ fn build<'m>(
     }
     let bytes_max = how.message_bytes_max.map_or(usize::MAX, |max| max as usize);
     let bytes = bytes_max.saturating_sub(body.len());
-    let room = Room { service, how, bytes, needs_path: demands.path };
-    candidates.has_many &= !demands.ten_attributes;
+    let room = Room { service, how, bytes, needs_path };
     let Fitted { mut attributes, is_trimmed, lacks_path } = candidates.fit(&room)?;
     if message.aws_head().is_none() {
         attributes.iter_mut().for_each(|attribute| remove_label(attribute, service));

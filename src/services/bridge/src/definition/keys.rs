@@ -50,14 +50,6 @@ impl<'t> Keys<'t> {
         }
     }
 
-    /// Whether it is a parameter with both URIs, which RabbitMQ requires of a shovel.
-    pub(super) fn has_shovel_form(&self) -> bool {
-        self.spelling == Spelling::Parameter
-            && ["src-uri", "dest-uri"]
-                .iter()
-                .all(|key| self.table.get(key).is_some_and(|uri| !is_unset(uri)))
-    }
-
     /// An error that names `key` as its author spelt it.
     pub fn error(&self, key: &str, problem: impl Display) -> String {
         format!("{}: {problem}", self.spelt(key))

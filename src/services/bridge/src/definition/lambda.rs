@@ -29,13 +29,6 @@ impl Definition {
         matches!(&self.output, Output::Lambda(_, how) if how.format == EventFormat::Kinesis)
     }
 
-    /// A key of a function whose value the release with format 5 rejects.
-    pub(crate) fn key_beyond_format_5(&self) -> Option<&'static str> {
-        let function = self.destination.function?;
-        let receives = function.receives_max.filter(|max| *max > 1_000).map(|_| RECEIVES_MAX);
-        receives.or((function.timeout > FUNCTION_TIMEOUT).then_some(TIMEOUT))
-    }
-
     /// Refuses the keys that contradict Kinesis events, and keeps aggregates whole, as AWS does.
     pub(super) fn fit_event_format(mut self, keys: &Keys<'_>) -> Result<Definition, String> {
         if !self.sends_kinesis_events() {

@@ -75,7 +75,7 @@ pub(crate) struct Migration {
     pub(crate) rollback_ids: Option<MessageIds>,
     /// The old broker's management API.
     pub(crate) management: Option<Uri>,
-    /// Moves that were started before format 5 have none, and read over AMQP 0-9-1.
+    /// Without it, the move reads over AMQP 0-9-1.
     pub(crate) reading: Option<Reading>,
 }
 

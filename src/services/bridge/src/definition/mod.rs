@@ -60,8 +60,6 @@ pub(crate) struct Definition {
     /// The limit of loop detection; 0 switches it off.
     pub(crate) hops: usize,
     pub(crate) unroutable: Unroutable,
-    /// Whether it could be a RabbitMQ shovel to an exchange, and leaves `unroutable` unset.
-    pub(crate) is_plain_shovel: bool,
     /// Whether it takes messages from SQS to a topic for each recipient, and may dead-letter them.
     pub(crate) addresses_devices: bool,
     /// Whether it sends MQTT topics to SQS or SNS, whose messages have no field for the topic.

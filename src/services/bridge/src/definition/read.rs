@@ -150,12 +150,6 @@ impl Reader<'_> {
             _ => Unroutable::Hold,
         };
         let unroutable = keys.word("unroutable", &policies)?;
-        let is_plain_shovel = unroutable.is_none()
-            && migration.is_none()
-            && keys.has_shovel_form()
-            && matches!(input, Input::Local(..) | Input::Amqp091(..) | Input::Amqp10(..))
-            && matches!(output, Output::Local(_, None) | Output::Amqp091(_, None))
-            && changes.partitioning.is_none();
         let addresses_devices = matches!((&input, &output), (Input::Sqs(..), Output::Local(..)))
             && matches!(unroutable, None | Some(Unroutable::DeadLetter))
             && (changes.fixed_exchange() == Some(TOPIC_EXCHANGE) || changes.has_topic)
@@ -182,7 +176,6 @@ impl Reader<'_> {
             changes,
             hops: keys.number("hops", 0..=255)?.unwrap_or(usual_hops) as usize,
             unroutable: unroutable.unwrap_or(usual_policy),
-            is_plain_shovel,
             addresses_devices,
             adds_topic,
             trusts_user_id: matches!(output, Output::Amqp091(..)) && keys.flag("trust-user-id")?,

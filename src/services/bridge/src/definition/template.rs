@@ -1,6 +1,5 @@
 //! Texts with parts of a message in them, such as `eu.${routing_key}`.
 
-use isthmus_model::Value;
 use isthmus_mqtt::convert::topic::swapped_text;
 
 use crate::message::{Message, text_of};
@@ -72,46 +71,12 @@ impl Template {
         Ok(Template { is_topic: true, ..Template::parse(text)? })
     }
 
-    /// Whether any text in a definition has `${topic.N}`.
-    pub(crate) fn names_level(value: &Value) -> bool {
-        match value {
-            Value::Map(table) => table.0.iter().any(|(_, value)| Template::names_level(value)),
-            value => value.as_str().is_some_and(|text| text.contains("${topic.")),
-        }
-    }
-
     /// The text, if it has no variables.
     pub(crate) fn constant(&self) -> Option<&str> {
         match &self.pieces[..] {
             [Piece::Text(text)] => Some(text),
             _ => None,
         }
-    }
-
-    /// The routing key for which it renders `text`, if that is its only variable.
-    pub(crate) fn routing_key_in(&self, text: &str) -> Option<String> {
-        let [Piece::Text(before), variable, Piece::Text(after)] = &self.pieces[..] else {
-            return None;
-        };
-        let text = if self.is_topic { swapped_text(text) } else { text.to_owned() };
-        let value = text.strip_prefix(before.as_str())?.strip_suffix(after.as_str())?;
-        match variable {
-            Piece::RoutingKey => Some(value.to_owned()),
-            Piece::Topic => Some(swapped_text(value)),
-            _ => None,
-        }
-    }
-
-    /// Whether its text depends on the routing key.
-    pub(crate) fn uses_routing_key(&self) -> bool {
-        let uses =
-            |piece: &Piece| matches!(piece, Piece::RoutingKey | Piece::Topic | Piece::Level(_));
-        self.pieces.iter().any(uses)
-    }
-
-    /// Whether its text depends on the exchange.
-    pub(crate) fn uses_exchange(&self) -> bool {
-        self.pieces.iter().any(|piece| matches!(piece, Piece::Exchange))
     }
 
     /// The text for `message`. What the message lacks is empty.

@@ -4,14 +4,13 @@
 //! when the source confirms the settlement. So the notes that a new session finds name exactly the
 //! messages that are stored here and may be delivered again.
 
-use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp10::convert::{Foreign, moved};
 use isthmus_aws_mapping::edits::rewrite;
-use isthmus_broker::{Client, FORMAT_4};
+use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
 use isthmus_model::{
     Batch, BatchAnnotations, BatchBuilder, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
@@ -117,13 +116,11 @@ pub(crate) fn first_run<'m>(
     cx: &Context,
     messages: impl IntoIterator<Item = &'m Message>,
 ) -> (EncodingId, usize) {
-    // Earlier releases would show other protocols the wrong view of a rewritten head.
-    let rewrites = LazyCell::new(|| cx.shared.broker.format().in_use >= FORMAT_4);
     let mut encodings = messages.into_iter().map(|message| match &message.head {
         Some((id, _)) if message.keeps_head || *id == EncodingId::AMQP_1_0 => *id,
         _ if qos0::is_native(cx, message) => EncodingId::MQTT,
         _ if openwire::is_native(cx, message) => EncodingId::OPENWIRE,
-        _ if message.aws_head().is_some() && *rewrites => EncodingId::AWS,
+        _ if message.aws_head().is_some() => EncodingId::AWS,
         _ => EncodingId::AMQP_0_9_1,
     });
     let Some(first) = encodings.next() else { return (EncodingId::AMQP_0_9_1, 0) };
@@ -282,10 +279,7 @@ impl LocalDestination {
         for exception in exceptions {
             let at = exception.record as usize;
             let mut failure = explain(exception.refusal, messages[at], &self.user, &self.vhost);
-            if exception.refusal == PublishRefusal::NoExchange
-                && !self.has_exchange
-                && !self.cx.drops_like_shovel()
-            {
+            if exception.refusal == PublishRefusal::NoExchange && !self.has_exchange {
                 failure.state = State::Unroutable;
             }
             if exception.refusal == PublishRefusal::TooLarge {

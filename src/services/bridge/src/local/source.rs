@@ -60,9 +60,6 @@ struct LocalSource {
     /// Whether other tasks get a turn before more messages are taken.
     must_yield: bool,
     consumer: Option<Consumer>,
-    is_durable: bool,
-    /// Goes into the ids of transient messages until the cluster has reached format 4.
-    salt: [u8; 8],
     last_tag: u64,
     unsettled: BTreeMap<u64, Settlement>,
     settling: VecDeque<(Answer, Vec<Id>)>,
@@ -228,8 +225,6 @@ impl LocalSource {
             from: from.clone(),
             client,
             consumer: None,
-            is_durable: false,
-            salt: cx.env().random(),
             last_tag: 0,
             unsettled: BTreeMap::new(),
             settling: VecDeque::new(),
@@ -286,13 +281,13 @@ impl LocalSource {
         }
         let (queue, sequence) = (delivery.queue.0.to_be_bytes(), delivery.first.to_be_bytes());
         let id = match delivery.salt {
-            // Stored before format 4: the destination may already know it by this id.
+            // An old release stored it, and the destination may already know it by this id.
             IdSalt::NONE => hash(&[
                 self.cx.vhost_mark.as_bytes(),
                 &queue,
                 &sequence,
                 &crc32c::crc32c(&message.body).to_be_bytes(),
-                if self.is_durable && message.properties.durable { &[] } else { &self.salt },
+                &[],
             ]),
             salt => hash(&[&salt.0.to_be_bytes(), &queue, &sequence]),
         };
@@ -410,7 +405,6 @@ impl LocalSource {
             forwarder.refresh().await.map_err(Failure::temporary)?;
         }
         let queue = self.client.describe_queue(name).await?;
-        self.is_durable = queue.is_durable;
         self.queue_ttl_ms = queue.options.message_ttl_ms;
         match self.yielded_at {
             Some(_) if queue.consumers > 0 => self.yielded_at = Some(self.ticks),

@@ -348,7 +348,7 @@ impl Acting<'_> {
                 && !is_replaced(other)
                 && other.forward.definition.shown("src-uri") == source
                 && (new.input.subscribes() || other.kind() == Kind::Topic)
-                && !self.bridges.may_overlap(new, &other.forward.definition)
+                && !super::subscribers::may_overlap(new, &other.forward.definition)
                 && other.topics().iter().any(|one| keys.iter().any(|key| topics::overlap(one, key)))
         };
         let others = (!keys.is_empty()).then(|| self.bridges.moves(Some(self.vhost), None));

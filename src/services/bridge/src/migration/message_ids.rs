@@ -3,7 +3,6 @@
 //! JMS applications may correlate by id, but ActiveMQ's STOMP consumers cannot acknowledge a message
 //! that has kept it.
 
-use isthmus_broker::FORMAT_5;
 use isthmus_contract::jms::{binding_key, virtual_topic};
 
 use super::actions::Acting;
@@ -56,7 +55,6 @@ impl Acting<'_> {
             true => survey::recent(shared, self.vhost, uri, of).await,
             false => survey::fresh(shared, self.vhost, uri, of).await,
         };
-        shared.broker.format().in_use >= FORMAT_5
-            && surveyed.as_ref().as_ref().is_ok_and(|survey| found.has_stomp_consumer(survey))
+        surveyed.as_ref().as_ref().is_ok_and(|survey| found.has_stomp_consumer(survey))
     }
 }

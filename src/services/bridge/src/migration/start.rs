@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
-use isthmus_broker::{Client, FORMAT_4, FORMAT_5, Unrestricted, User};
+use isthmus_broker::{Client, Unrestricted, User};
 use isthmus_contract::Command;
 use isthmus_contract::jms::{
     Destination, Setup, Step, Subscription, SubscriptionName, binding_key, virtual_topic,
@@ -114,11 +114,6 @@ impl Acting<'_> {
         let (bridges, vhost) = (self.bridges, self.vhost);
         let shared = &bridges.shared;
         let protocol = prepare(&mut request)?;
-        if shared.broker.format().in_use < FORMAT_4 {
-            return Err(CommandError::Precondition(
-                "upgrade all nodes of the cluster first".into(),
-            ));
-        }
         let (mut surveyed, mut terms) = (None, Ok(survey::Terms::default()));
         if let Some(management) = &request.management {
             let uri = Uri::parse_remote(management, HTTP)
@@ -216,9 +211,7 @@ impl Starting<'_> {
         keys.extend(management.clone().map(|uri| (MANAGEMENT.to_owned(), uri.into())));
         let ends = match self.protocol {
             Protocol::Mqtt => {
-                // Earlier releases refuse the key.
-                let reconciles = self.acting.bridges.shared.broker.format().in_use >= FORMAT_5
-                    && !options.contains_key(RECONCILE);
+                let reconciles = !options.contains_key(RECONCILE);
                 json!({ "src-topics": [name], RECONCILE: reconciles.then_some(true) })
             }
             Protocol::Sqs => {

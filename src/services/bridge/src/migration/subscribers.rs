@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_api::migrations::OldSubscription;
-use isthmus_broker::FORMAT_6;
 use isthmus_broker::policy::{CopiedQueues, TopicMoves};
 use isthmus_contract::jms::{Setup, Step, SubscriptionName, TOPIC_EXCHANGE};
 use isthmus_model::internal::{MQTT_SHARED_PREFIX, STOMP_SUBSCRIPTION_PREFIX};
@@ -79,6 +78,11 @@ pub(super) fn replaces(wide: &Definition, narrow: &Definition) -> bool {
         && keys.iter().all(|key| wide_keys.iter().any(|it| topics::covers(it, key)))
 }
 
+/// Whether two moves from one broker may bring messages of the same topic.
+pub(super) fn may_overlap(one: &Definition, other: &Definition) -> bool {
+    is_jms_topic(one) != is_jms_topic(other)
+}
+
 impl Bridges {
     /// The relays that take no messages.
     pub(super) fn closed_relays(&self, vhost: &str) -> BTreeSet<Arc<str>> {
@@ -106,11 +110,6 @@ impl Bridges {
             moves.closed.extend(replaced);
         };
         self.update_topic_moves(vhost, change).await
-    }
-
-    /// Whether two moves from one broker may bring messages of the same topic.
-    pub(super) fn may_overlap(&self, one: &Definition, other: &Definition) -> bool {
-        is_jms_topic(one) != is_jms_topic(other) && self.shared.broker.format().in_use >= FORMAT_6
     }
 
     /// The forward bridges from ActiveMQ in `vhost`.
@@ -155,9 +154,6 @@ impl Bridges {
         vhost: &str,
         change: impl FnOnce(&mut TopicMoves),
     ) -> Result<(), CommandError> {
-        if self.shared.broker.format().in_use < FORMAT_6 {
-            return Ok(());
-        }
         let (_changing, key) = (self.shared.changing.lock().await, TopicMoves::key(vhost));
         let old = self.shared.setting(&key).map(|it| TopicMoves::read(&it)).unwrap_or_default();
         let (of_topics, others): (Vec<_>, Vec<_>) =

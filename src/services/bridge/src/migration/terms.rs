@@ -1,7 +1,7 @@
 //! Finds out whether and how a queue can move without a change to its messages.
 
 use isthmus_api::migrations::StartMoveResult;
-use isthmus_broker::{FORMAT_5, Unrestricted};
+use isthmus_broker::Unrestricted;
 use isthmus_model::{CommandError, QueueDescription, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
@@ -56,20 +56,6 @@ impl Starting<'_> {
                 ));
             }
             more.insert(STREAM_CONSUMERS.into(), request.stream_consumers.clone().into());
-        }
-        let is_specific = !more.is_empty() || request.stream_port.is_some();
-        if self.acting.bridges.shared.broker.format().in_use < FORMAT_5 {
-            if is_specific {
-                return Err(CommandError::Precondition(
-                    "finish the cluster's upgrade first".into(),
-                ));
-            }
-            outcome.warning.get_or_insert_with(|| {
-                "the cluster's upgrade is not finished, so it is read over AMQP 0-9-1: messages of \
-                 AMQP 1.0 clients lose fields, and streams their timestamps"
-                    .to_owned()
-            });
-            return Ok(keys);
         }
         keys.insert(PROTOCOL.into(), "auto".into());
         keys.extend(terms.delivery_limits.get(name).map(|n| (DELIVERY_LIMIT.into(), (*n).into())));

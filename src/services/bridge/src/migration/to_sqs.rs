@@ -10,7 +10,7 @@ use isthmus_api::migrations::{
     EXCHANGE_ATTRIBUTE, MoveStatus, ROUTING_KEY_ATTRIBUTE, StartMoveResult, StartMoves, TO_SQS,
 };
 use isthmus_aws_mapping::head::Field;
-use isthmus_broker::{FORMAT_4, FORMAT_6, Receive, TraceEvent, Unrestricted};
+use isthmus_broker::{Receive, TraceEvent, Unrestricted};
 use isthmus_model::{
     AttachMode, CommandError, Delivery, EncodingId, JMS_SUBSCRIPTION_OWNER,
     JMS_SUBSCRIPTION_PREFIX, QueueDescription, Value, json as convert,
@@ -209,9 +209,6 @@ impl Acting<'_> {
             let text = "`to` takes exactly one queue in `names`, and only `options` and `prepare`";
             return Err(CommandError::Invalid(text.to_owned()));
         };
-        if self.bridges.shared.broker.format().in_use < FORMAT_4 {
-            return Err(CommandError::Precondition("upgrade all nodes first".into()));
-        }
         let name = format!("{TO_SQS}{queue}");
         let started = async {
             let keys = self.keys_to_sqs(queue, url, request).await?;
@@ -260,10 +257,8 @@ impl Acting<'_> {
             return refuse(&format!("the option {key} is set by the move itself"));
         }
         add(&mut keys, json!({ "dest-attributes": [ROUTING_KEY_ATTRIBUTE] }));
-        // It also covers messages that come later, but older leaders do not know the key.
-        if self.bridges.shared.broker.format().in_use >= FORMAT_6 {
-            add(&mut keys, json!({ FRAMEWORKS_KEY: "refuse" }));
-        }
+        // Unlike the check below, this also covers messages that come later.
+        add(&mut keys, json!({ FRAMEWORKS_KEY: "refuse" }));
         keys.extend(request.options.clone());
         let resource = self.validate(&name, &keys)?.output.service().map(|it| it.resource.clone());
         // A rollback would miss the first SQS queue, or take another queue's messages.

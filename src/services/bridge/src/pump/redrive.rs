@@ -23,9 +23,6 @@ const UNLIMITED: u32 = u32::MAX;
 /// Without a limit, one in this many attempts is a batch of its own.
 const ALONE_EVERY: u32 = 5;
 
-/// The default limit without the behaviour flag `aws-semantics`.
-const LEGACY_RECEIVES_MAX: u32 = 10;
-
 /// Messages that the pump keeps until a time, oldest first, with the lanes that wait for them.
 pub(super) type Delayed = VecDeque<(Instant, Closed, Vec<Message>)>;
 
@@ -54,9 +51,7 @@ impl Pump<'_> {
         let terms = terms.unwrap_or_default();
         let limit = terms.receives_max.unwrap_or(UNLIMITED);
         let has_redrive = terms.dead_letters && terms.receives_max.is_some();
-        let own = function.receives_max.unwrap_or_else(|| {
-            if has_redrive || self.cx.has_aws_semantics() { UNLIMITED } else { LEGACY_RECEIVES_MAX }
-        });
+        let own = function.receives_max.unwrap_or(UNLIMITED);
         Some(Policy {
             delay: function.retry_delay.or(terms.visibility).unwrap_or(DELAY),
             backs_off: definition.sends_kinesis_events()

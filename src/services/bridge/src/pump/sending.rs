@@ -228,13 +228,9 @@ impl Pump<'_> {
             (self.redrive_policy(), result.as_ref().is_err_and(Failure::is_outage));
         let (mut settled, mut rest) = (Vec::new(), Rest::default());
         let is_local = self.cx.definition.destination.is_local;
-        let policy = if self.cx.drops_like_shovel() {
-            Unroutable::Drop
-        } else {
-            self.cx.definition.unroutable
-        };
+        let policy = self.cx.definition.unroutable;
         // Waiting for one device would hold up the messages of all others.
-        let skips_devices = self.cx.definition.addresses_devices && self.cx.protects_fleets();
+        let skips_devices = self.cx.definition.addresses_devices;
         let mut stats = self.cx.meter.lock();
         let counts = &mut stats.counts;
         for (mut message, verdict) in batch.into_iter().zip(verdicts) {

@@ -13,7 +13,6 @@ mod stream;
 
 use std::sync::Arc;
 
-use isthmus_broker::FORMAT_5;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use self::audience::Audience;
@@ -102,9 +101,6 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Source>, Failure> {
     if let Some(port) = reading.stream_port {
         connection.close().await?;
-        if cx.shared.broker.format().in_use < FORMAT_5 {
-            return Err(Failure::refused("finish the cluster's upgrade first"));
-        }
         let mut uris = uris.to_vec();
         uris.iter_mut().for_each(|uri| uri.port = port);
         return stream::open(cx, reading, uris, from).await;

@@ -9,7 +9,6 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::table::{self, Entries, Entry};
 use isthmus_amqp091::convert::to_neutral;
-use isthmus_broker::FORMAT_6;
 use isthmus_model::{CommandError, EncodingId, SettingKey, SettingKind, Table, Value};
 
 use crate::context::Context;
@@ -51,7 +50,7 @@ fn signing_key(cx: &Context) -> Option<hmac::Key> {
 /// Creates the virtual host's signing key if it has none.
 pub(crate) async fn ensure_signing_key(cx: &Context) -> Result<(), CommandError> {
     let _changing = cx.shared.changing.lock().await;
-    if signing_key(cx).is_some() || cx.shared.broker.format().in_use < FORMAT_6 {
+    if signing_key(cx).is_some() {
         return Ok(());
     }
     let secret = Value::String(BASE64_STANDARD.encode(rand::random::<[u8; 32]>()));

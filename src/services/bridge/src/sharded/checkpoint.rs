@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use isthmus_broker::FORMAT_6;
 use isthmus_model::stream::Start;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 use serde::{Deserialize, Serialize};
@@ -129,7 +128,6 @@ impl Checkpoint {
         if !matches!(input.sharded_start(), Some(Start::Next | Start::Ago(_)))
             || stored.source == source
             || stored.first_attempt_ms(&source).is_some()
-            || cx.shared.broker.format().in_use < FORMAT_6
         {
             return Ok(());
         }
@@ -165,9 +163,7 @@ impl Checkpoint {
             }
             None => new.starting(input.sharded_start(), listing, began_ms, listed_ms),
         };
-        if shared.broker.format().in_use >= FORMAT_6 {
-            checkpoint.former = former;
-        }
+        checkpoint.former = former;
         if let Some(retention) = listing.retention {
             let oldest_ms = retention.horizon_ms(began_ms) + START_GRACE_MS;
             let start_ms =

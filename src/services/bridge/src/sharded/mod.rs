@@ -27,7 +27,7 @@ pub(crate) struct Position {
     /// A sequence number or an offset, in decimal.
     pub(crate) sequence: String,
     /// Its index in an aggregate, unless it is the last there. With offsets, that aggregate is the
-    /// record after `sequence`: a release that ignores the index then repeats it, and loses nothing.
+    /// record after `sequence`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) part: Option<usize>,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use isthmus_model::{Behaviour, CommandError};
+use isthmus_model::CommandError;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -73,8 +73,7 @@ pub(crate) async fn open(
     let lister = keep_listing(Arc::clone(cx), Arc::clone(&feed), Arc::clone(&list_now), sender);
     isthmus_tasks::reported("bridge-source", lister.in_current_span()).spawn_in(&mut tasks);
     // Elsewhere one shard can be blocked alone, and must not stop the others.
-    let is_merged = matches!(cx.definition.output, Output::Local(..))
-        && cx.shared.broker.settings().borrow().is_enabled(Behaviour::PipelineDefaults);
+    let is_merged = matches!(cx.definition.output, Output::Local(..));
     Ok(Box::new(ShardedSource {
         cx: Arc::clone(cx),
         feed,

@@ -10,9 +10,7 @@ use isthmus_broker::{
     Broker, BrokerOptions, Client, Combining, Entering, Environment, Limits, Peer, Receive,
     ServiceRunner, Unrestricted, User,
 };
-use isthmus_model::{
-    AttachMode, Behaviour, CommandError, Encoding, EncodingId, Encodings, Table, Value,
-};
+use isthmus_model::{AttachMode, CommandError, Encoding, EncodingId, Encodings, Table, Value};
 use isthmus_test_simulation::{simulated, threads, virtual_time};
 use isthmus_test_users::{AcceptAll, broker_options};
 use tokio::sync::watch;
@@ -113,8 +111,6 @@ impl Run {
         let broker = Broker::start(options, Combining::start).expect("the broker starts");
         let operator = broker.operator().await.expect("the broker leads");
         let mut scenario = world.scenario.clone();
-        let flag = scenario.has_aws_semantics.then(Table::default);
-        operator.set(Behaviour::AwsSemantics.key(), flag).await.expect("the flag is set");
         world.scenario.bug.inspect(|bug| bug.change_settings(&mut scenario));
         let keys = scenario.keys().into_iter().map(|(key, it)| (key.to_owned(), Value::String(it)));
         let plan = Plan {

@@ -119,7 +119,6 @@ pub(super) struct Scenario {
     pub(super) order: Order,
     pub(super) prefetch: u16,
     pub(super) goal: Goal,
-    pub(super) has_aws_semantics: bool,
     pub(super) deduplicates: bool,
     /// The longest time that a request or response travels.
     pub(super) latency_ms: u64,
@@ -163,7 +162,6 @@ impl Scenario {
             order,
             prefetch: 1_000,
             goal: Goal::Never,
-            has_aws_semantics: true,
             deduplicates: false,
             latency_ms: 20,
             messages: Vec::new(),
@@ -194,7 +192,7 @@ impl Scenario {
         self.order = pick(rng, &[Order::None, Order::Batch, Order::Strict]);
         self.prefetch = pick(rng, &[1, 3, 10, 40, 1_000, 1_000]);
         self.latency_ms = pick(rng, &[2, 20, 200]);
-        self.has_aws_semantics = rng.chance(50);
+        let has_limit = !rng.chance(50);
         self.deduplicates = self.destination == DestinationKind::Broker && rng.chance(30);
         self.goal = match rng.below(8) {
             0 => Goal::Count(1 + rng.below(20)),
@@ -214,6 +212,9 @@ impl Scenario {
             receives_max: pick(rng, &[None, Some(1), Some(2), Some(4)]),
             redrive_after: pick(rng, &[None, Some(2), Some(3)]).filter(|_| is_leased),
         };
+        if has_limit && self.function.redrive_after.is_none() {
+            self.function.receives_max.get_or_insert(10);
+        }
         if self.function.gets_kinesis_events && self.order == Order::None {
             self.order = Order::Batch;
         }
@@ -333,8 +334,7 @@ impl Scenario {
     /// The attempts after which the manual lets a function give up.
     pub(super) fn attempts_max(&self) -> Option<u32> {
         let Function { receives_max, redrive_after, .. } = self.function;
-        let lowest = receives_max.into_iter().chain(redrive_after).min();
-        lowest.or((!self.has_aws_semantics).then_some(10))
+        receives_max.into_iter().chain(redrive_after).min()
     }
 
     /// The order that the manual promises.

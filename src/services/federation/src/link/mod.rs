@@ -24,8 +24,6 @@ use std::time::Duration;
 
 use isthmus_bridge::remote::Backoff;
 use isthmus_bridge::{Failure, State};
-use isthmus_broker::FORMAT_4;
-use isthmus_model::NOT_YET;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -208,9 +206,6 @@ impl Link {
         deleted_at: &mut Option<Instant>,
     ) -> Result<(), Failure> {
         self.plan.upstream.trust.clone()?;
-        if self.shared.options.broker.format().in_use < FORMAT_4 {
-            return Err(Failure::new(State::Starting, format!("links cannot run yet: {NOT_YET}")));
-        }
         match &self.plan.object {
             Object::Exchange(def) => exchange::run(self, def, recent).await,
             Object::Queue(queue) => queue::run(self, queue, recent, deleted_at).await,

@@ -151,7 +151,7 @@ mod tests {
                 let profile = [("use_fips_endpoint", fips), ("use_dualstack_endpoint", dual)];
                 let profile =
                     profile.map(|(key, is_on)| (key.to_owned(), is_on.to_string())).into();
-                let network = Network::without_variables();
+                let network = Network::default();
                 let environment = Environment { network, profile, services: Section::new() };
                 assert_eq!(environment.endpoint(words[0], words[1]), format!("https://{host}"));
             }

@@ -43,18 +43,13 @@ const HTTP2_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// All requests to a host share one HTTP/2 connection, so pings must find a dead one.
 const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(60);
 
-type Pool = Client<Transport, Full<Bytes>>;
-
 /// Sends HTTP requests. Clones share their connections.
 ///
 /// A request moves to another connection only if none of it was written.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     connector: Connector,
-    direct: Pool,
-    /// A pool of its own, because the proxy variables can start to apply at any time, and the
-    /// proxy's login must never go over a direct connection.
-    proxied: Pool,
+    pool: Client<Transport, Full<Bytes>>,
     is_http2: bool,
     load: Load,
     uploads: Arc<Uploads>,
@@ -84,12 +79,10 @@ impl HttpClient {
                 .http2_keep_alive_interval(HTTP2_PING_INTERVAL)
                 .http2_keep_alive_while_idle(true);
         }
-        let [direct, proxied] = [false, true].map(|is_proxied| {
-            let (connector, load) = (connector.clone(), load.clone());
-            builder.build(Transport { connector, is_proxied, is_http2, load })
-        });
+        let pool =
+            builder.build(Transport { connector: connector.clone(), is_http2, load: load.clone() });
         let uploads = Arc::default();
-        HttpClient { connector, direct, proxied, is_http2, load, uploads, response_bytes_max }
+        HttpClient { connector, pool, is_http2, load, uploads, response_bytes_max }
     }
 
     /// Sends `request`, which has an absolute URI, and reads the response within `timeout`. A body
@@ -151,7 +144,7 @@ impl HttpClient {
                 let host = HeaderValue::from_str(host_and_port(request.uri()));
                 request.headers_mut().entry(HOST).or_insert(host.map_err(|_| invalid_url())?);
             }
-            let proxy = self.connector.proxy_now(&origin)?;
+            let proxy = self.connector.proxy(&origin)?;
             let forwarder = proxy.filter(|_| origin.is_forwarded(&self.connector, self.is_http2));
             if let Some(proxy) = forwarder {
                 // The whole URI is sent to the proxy.
@@ -159,11 +152,10 @@ impl HttpClient {
                 let login = proxy.authorization.clone().map(|value| (PROXY_AUTHORIZATION, value));
                 request.headers_mut().extend(login);
             }
-            let pool = if proxy.is_some() { &self.proxied } else { &self.direct };
             let in_flight = self.load.request();
             let response = loop {
                 let again = self.is_http2.then(|| request.clone());
-                match (pool.request(request.map(Full::new)).await, again) {
+                match (self.pool.request(request.map(Full::new)).await, again) {
                     (Err(error), Some(again)) if is_shared_connect(&error) => request = again,
                     (response, _) => break response,
                 }

@@ -57,7 +57,6 @@ impl Load {
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     pub(super) connector: Connector,
-    pub(super) is_proxied: bool,
     pub(super) is_http2: bool,
     pub(super) load: Load,
 }
@@ -72,10 +71,10 @@ impl tower_service::Service<Uri> for Transport {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Transport { connector, is_proxied, is_http2, load } = self.clone();
+        let Transport { connector, is_http2, load } = self.clone();
         Box::pin(async move {
             let server = Origin::of(&uri)?;
-            let proxy = if is_proxied { connector.proxy(&server)? } else { None };
+            let proxy = connector.proxy(&server)?;
             let forwarder = proxy.filter(|_| server.is_forwarded(&connector, is_http2));
             let stream = match forwarder {
                 Some(proxy) => {

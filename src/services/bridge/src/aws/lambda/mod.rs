@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_broker::FORMAT_6;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_outbound::aws::{
     FunctionArn, Invocation, InvocationType, LambdaEndpoint, Outcome, Serves,
@@ -87,7 +86,6 @@ impl LambdaDestination {
         if !is_stored
             && !cx.is_test
             && endpoint.marks_results()
-            && cx.shared.broker.format().in_use >= FORMAT_6
             && let Ok(operator) = cx.shared.broker.operator().await
         {
             // If this fails, the next invocation stores it.

@@ -13,7 +13,7 @@ pub(super) fn apply_to(client: &Client) -> bool {
     let Client { cx, service, .. } = client;
     // While a payload is being downloaded, the source holds back a part of its group.
     let splits_groups = service.is_fifo() && service.bucket.is_some();
-    cx.definition.destination.function.is_some() && cx.has_aws_semantics() && !splits_groups
+    cx.definition.destination.function.is_some() && !splits_groups
 }
 
 /// Without permission to read them, the queue applies them all the same.

@@ -3,7 +3,7 @@
 //! A change of the source may be a typo. So the offset in the former stream stays until the bridge is
 //! deleted, and a setting lists it meanwhile.
 
-use isthmus_broker::{Client, FORMAT_6, Unrestricted};
+use isthmus_broker::{Client, Unrestricted};
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub(crate) async fn retire(cx: &Context, next: Option<&Input>) -> Result<(), Com
             kept.push(offset);
         }
     }
-    if kept == listed || cx.shared.broker.format().in_use < FORMAT_6 {
+    if kept == listed {
         return Ok(());
     }
     let text = serde_json::to_string(&kept).expect("offsets have only strings");

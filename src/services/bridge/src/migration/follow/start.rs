@@ -7,7 +7,7 @@ use isthmus_api::migrations::StartMoves;
 use isthmus_api::migrations::following::{
     Attention, HOLD_SECONDS, HOLD_SECONDS_MAX, MigrationPreview, MigrationStatus, StartMigration,
 };
-use isthmus_broker::{Client, FORMAT_6, User};
+use isthmus_broker::{Client, User};
 use isthmus_model::CommandError;
 
 use super::limits::Budget;
@@ -104,9 +104,6 @@ impl Bridges {
         operator: &Client,
         migration: &Migration,
     ) -> Result<MigrationPreview, CommandError> {
-        if self.shared.broker.format().in_use < FORMAT_6 {
-            return Err(CommandError::Precondition("finish the cluster's upgrade first".into()));
-        }
         let vhosts = migration.old_vhosts(&self.shared).await.map_err(invalid)?;
         let old = migration.observe(&self.shared).await.map_err(invalid)?;
         let topology = local::topology(&self.shared).await?;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_api::mqtt_import::{ImportedMessage, ImportedSession, MqttImport, MqttImportResult};
+use isthmus_broker::User;
 use isthmus_broker::clients::Clients;
-use isthmus_broker::{FORMAT_5, User};
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_mqtt::SessionConfig;
 use isthmus_mqtt::convert::topic::swapped_text;
@@ -94,10 +94,6 @@ impl Bridges {
         Box::pin(async move {
             let exchange = Resource::Exchange(&rules.sessions.exchange);
             check_access(user, vhost, &[(Action::Write, exchange)]).await?;
-            if self.shared.broker.format().in_use < FORMAT_5 {
-                let text = "an import needs data format 5: complete the upgrade of all nodes first";
-                return Err(CommandError::Precondition(text.into()));
-            }
             let mut moves = self.moves(Some(vhost), None);
             moves.retain(|each| matches!(each.forward.definition.input, Input::Mqtt(..)));
             if let Some(running) = moves.iter().find(|each| each.forward.is_running()) {
