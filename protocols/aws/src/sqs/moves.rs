@@ -11,7 +11,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use isthmus_broker::redrive::{Sources, manages_bridges};
+use isthmus_broker::redrive::Sources;
 use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Client, Environment, LeaderService, Unrestricted};
 use isthmus_contract::Command;
@@ -56,8 +56,6 @@ struct Task {
     rate: Option<i64>,
     /// It moves the messages below this sequence. Release 0.4 did not store it.
     end: Option<Sequence>,
-    /// See [`manages_bridges`].
-    manages_bridges: bool,
     to_move: i64,
     moved: i64,
     status: String,
@@ -76,7 +74,6 @@ impl Task {
             ("destination", self.destination.as_deref().map(text)),
             ("rate", self.rate.map(Value::Int)),
             ("end", self.end.map(|end| Value::Int(end.cast_signed()))),
-            ("manages_bridges", self.manages_bridges.then_some(Value::Bool(true))),
             ("to_move", Some(Value::Int(self.to_move))),
             ("moved", Some(Value::Int(self.moved))),
             ("status", Some(text(&self.status))),
@@ -96,7 +93,6 @@ impl Task {
             destination: text("destination"),
             rate: number("rate"),
             end: number("end").map(i64::unsigned_abs),
-            manages_bridges: table.get("manages_bridges") == Some(&Value::Bool(true)),
             to_move: number("to_move").unwrap_or_default(),
             moved: number("moved").unwrap_or_default(),
             status: text("status")?,
@@ -302,10 +298,9 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         let text = "The source is a stream, and messages cannot be moved out of a stream.";
         return Err(Error::new(Code::UnsupportedOperation, text));
     }
-    let (broker, manages_bridges) =
-        (&call.connection.shared.broker, manages_bridges(&*call.caller.user));
+    let broker = &call.connection.shared.broker;
     let mut sources = sources(broker, &account.vhost, &queue.name).await?;
-    let known = Sources::of(broker, &account.vhost, &queue.name, manages_bridges).await;
+    let known = Sources::of(broker, &account.vhost, &queue.name).await;
     sources.extend_from_slice(known.of_bridges());
     let invalid = |text: &'static str| Err(Error::new(Code::InvalidParameterValue, text));
     if sources.is_empty() {
@@ -356,7 +351,6 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         destination,
         rate,
         end: Some(next_sequence(broker, queue.id).await?),
-        manages_bridges,
         to_move: i64::try_from(queue.messages()).unwrap_or_default(),
         moved: 0,
         status: RUNNING.to_owned(),
@@ -512,7 +506,6 @@ mod tests {
             destination: destination.map(str::to_owned),
             rate: destination.map(|_| 7),
             end: destination.map(|_| 9),
-            manages_bridges: destination.is_some(),
             to_move: 3,
             moved: 2,
             status: RUNNING.to_owned(),

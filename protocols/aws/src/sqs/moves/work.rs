@@ -70,14 +70,13 @@ pub(super) async fn work(
     };
     job.tasks[0].end = Some(end);
     let destination: Option<Arc<str>> = task.destination.as_deref().map(Arc::from);
-    let known = Sources::of(broker, &job.vhost, &job.source, task.manages_bridges).await;
+    let known = Sources::of(broker, &job.vhost, &job.source).await;
     // The task's user may write to these. A message may have died in others, too.
     let mut allowed: HashSet<_> =
         sources(broker, &job.vhost, &job.source).await?.into_iter().collect();
     allowed.extend(known.of_bridges().iter().cloned());
     let destination_of = |message: &Message| {
-        let ((batch, record), annotations) = (message.record(), &message.delivery().annotations);
-        let source = || known.find(batch, record, annotations.as_deref()).ok();
+        let source = || known.find(message.delivery().annotations.as_deref());
         destination.clone().or_else(|| source().filter(|queue| allowed.contains(queue)))
     };
     let rate = task.rate.unwrap_or(RATE_MAX).clamp(1, RATE_MAX);

@@ -41,7 +41,7 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
 }
 
 fn make_dead_letter(cx: &Context, message: &mut Message, reason: &str, source: &Arc<str>) {
-    // It goes back as it came, so that a later redrive can estimate its address again.
+    // It goes back as it came, because its headers are the only record of its destination.
     if reason == redriven::UNKNOWN_ADDRESS {
         message.properties.durable = true;
         return message.set_header(BRIDGE_HEADERS[0], Value::String(reason.to_owned()));

@@ -23,10 +23,9 @@ const SHARD_ID: &str = "x-isthmus-shard-id";
 const SEQUENCE_NUMBER: &str = "x-isthmus-sequence-number";
 const ARRIVED_AT: &str = "x-isthmus-arrived-at";
 
-/// The reason for a dead letter of release 0.4 that the bridge cannot send again.
-pub(super) const UNKNOWN_ADDRESS: &str = "an earlier release stored it without its source address; \
-    to redrive it, give the bridge a fixed exchange, and a routing key that has no variable or only \
-    ${routing_key}";
+/// The reason for a dead letter that was moved to the source, and that the bridge cannot address.
+pub(super) const UNKNOWN_ADDRESS: &str = "its source address was not recorded, and the bridge has no \
+    fixed destination; move it to the queue that should receive it";
 
 pub(super) fn retry_queue(bridge: &str) -> String {
     format!("{BRIDGE_RETRY_PREFIX}{bridge}")
@@ -93,12 +92,10 @@ pub(super) fn restore(cx: &Context, queue: &str, delivery: &Delivery, message: &
         (message.head, message.properties) = (stored.head, stored.properties);
     }
     message.is_redriven = true;
-    if was_moved {
-        let Some(address) = estimate_address(&cx.definition, message) else {
-            message.rejection = Some(UNKNOWN_ADDRESS.to_owned());
-            return;
-        };
-        (message.exchange, message.routing_key) = address;
+    // Sent with the address of the dead-letter queue, it could be dropped or reach the wrong queue.
+    if was_moved && !has_fixed_destination(&cx.definition) {
+        message.rejection = Some(UNKNOWN_ADDRESS.to_owned());
+        return;
     }
     add_shard_record(cx, annotations, message);
     message.remove_headers(|name| {
@@ -107,26 +104,14 @@ pub(super) fn restore(cx: &Context, queue: &str, delivery: &Delivery, message: &
     loops::remove_last_hop(cx, message);
 }
 
-/// Release 0.4 stored only the address at the destination, in headers that a publisher could forge.
-/// They are therefore never used as that address. They give the address at the source, as far as a
-/// publisher can choose it anyway, and the definition is applied to it again.
-fn estimate_address(definition: &Definition, message: &Message) -> Option<(String, String)> {
-    let Definition { input, output, changes, .. } = definition;
-    let header = |name| message.properties.headers.get(name).and_then(Value::as_str);
-    let [_, exchange, key] = BRIDGE_HEADERS.map(|name| header(name).unwrap_or_default().to_owned());
-    let source_exchange = input.binding().map_or("", |(exchange, _)| exchange);
-    let has_exchanges = matches!(output, Output::Local(..) | Output::Amqp091(..));
-    let is_exchange_known = match &changes.exchange {
-        Some(template) if template.uses_routing_key() => false,
-        Some(template) => !template.uses_exchange() || !source_exchange.is_empty(),
-        None => !has_exchanges || exchange == source_exchange,
-    };
-    let key = match changes.routing_key.as_ref().filter(|template| template.uses_routing_key()) {
-        Some(template) => template.routing_key_in(&key)?,
-        None => key,
-    };
-    let key = format!("{}{key}", changes.strip_prefix);
-    is_exchange_known.then(|| (source_exchange.to_owned(), key))
+/// Whether all messages go to the same place, whatever their address at the source.
+fn has_fixed_destination(Definition { output, changes, .. }: &Definition) -> bool {
+    let has_fixed_key = changes.routing_key.as_ref().is_some_and(|key| key.constant().is_some());
+    match output {
+        Output::Aws(..) | Output::Kinesis(..) | Output::Lambda(..) | Output::Amqp10(..) => true,
+        Output::Mqtt(_) => has_fixed_key,
+        _ => has_fixed_key && changes.fixed_exchange().is_some(),
+    }
 }
 
 fn add_shard_record(cx: &Context, annotations: Option<&Annotations>, message: &mut Message) {
@@ -134,7 +119,7 @@ fn add_shard_record(cx: &Context, annotations: Option<&Annotations>, message: &m
         return;
     }
     let header = |name| annotations?.headers.get(name);
-    // Release 0.4 did not store these.
+    // They are missing if the bridge had another event format when it stored the dead letter.
     let text = |name, default: &str| header(name).and_then(Value::as_str).unwrap_or(default).into();
     let arrived_ms = header(ARRIVED_AT).and_then(Value::as_i64).map(i64::unsigned_abs);
     message.shard_record = Some(Box::new(ShardRecord {

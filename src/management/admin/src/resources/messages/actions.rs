@@ -15,13 +15,13 @@ use isthmus_api::jobs::{
     ActOnMessages, JobPreview, JobProgress, JobStatus, JobTask, MessageAction, SkippedMessages,
 };
 use isthmus_api::previews::ValueChange;
-use isthmus_broker::redrive::{NoSource, Sources, manages_bridges};
+use isthmus_broker::redrive::Sources;
 use isthmus_broker::{Broker, Client, Room, TrashItem};
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
 use isthmus_model::internal::BRIDGE_RETRY_PREFIX;
 use isthmus_model::{
-    Annotations, Batch, Candidate, CommandError, Filter, Outcome, Record, Sequence, Settlement,
-    SharedFilter, Value, attributes,
+    Annotations, Candidate, CommandError, Filter, Outcome, Sequence, Settlement, SharedFilter,
+    Value, attributes,
 };
 
 use super::jobs::Job;
@@ -42,6 +42,9 @@ const SEQUENCES_MAX: usize = 10_000;
 
 /// Back into the queue, as if nothing had been.
 const UNTOUCHED: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
+
+/// Why a selected message is not redriven.
+const NO_SOURCE: &str = "they have no recorded source queue; move them instead";
 
 /// Why a selected message stays in a FIFO queue.
 const BLOCKED: &str = "an earlier message of their group is in flight or stays in the queue";
@@ -83,7 +86,7 @@ pub(super) async fn post(
         Reply::Queue { ready, .. } => ready,
         _ => 0,
     };
-    let operation = Operation::new(&api, &caller, &vhost, Arc::clone(&name), request).await?;
+    let operation = Operation::new(&api, &vhost, Arc::clone(&name), request).await?;
     if let Some(to) = &operation.to {
         let change = TopologyChange::LookUpQueue { name: Arc::clone(to) };
         client.ask(|token| Command::Topology { token, change }).await?;
@@ -129,8 +132,7 @@ pub(crate) async fn restore(
         all: true,
         dry_run: false,
     };
-    let operation =
-        Arc::new(Operation::new(api, caller, &vhost, Arc::clone(&queue), request).await?);
+    let operation = Arc::new(Operation::new(api, &vhost, Arc::clone(&queue), request).await?);
     let mut change = Changed::new(Action::Created, MESSAGES, &vhost, &item.queue);
     let target = ValueChange { field: "to".to_owned(), old: None, new: Some((*to).into()) };
     change.values.extend((to != item.queue).then_some(target));
@@ -168,7 +170,6 @@ async fn must_keep_messages(api: &Api, vhost: &str, to: &str) -> Result<(), ApiE
 impl Operation {
     async fn new(
         api: &Api,
-        caller: &Caller,
         vhost: &str,
         queue: Arc<str>,
         request: ActOnMessages,
@@ -209,9 +210,7 @@ impl Operation {
         };
         let (to, conditions, closed) = (to.map(Arc::from), Arc::new(conditions), Mutex::default());
         let sources = match action {
-            MessageAction::Return => Some(
-                Sources::of(api.broker()?, vhost, &queue, manages_bridges(&*caller.user)).await,
-            ),
+            MessageAction::Return => Some(Sources::of(api.broker()?, vhost, &queue).await),
             _ => None,
         };
         Ok(Operation {
@@ -227,14 +226,10 @@ impl Operation {
     }
 
     /// The queue that a message is for, with an empty name if it is deleted.
-    fn goal(
-        &self,
-        (batch, record): (&Batch, &Record),
-        annotations: Option<&Annotations>,
-    ) -> Result<Arc<str>, NoSource> {
+    fn goal(&self, annotations: Option<&Annotations>) -> Option<Arc<str>> {
         match &self.sources {
-            Some(sources) => sources.find(batch, record, annotations),
-            None => Ok(self.to.clone().unwrap_or_default()),
+            Some(sources) => sources.find(annotations),
+            None => Some(self.to.clone().unwrap_or_default()),
         }
     }
 
@@ -376,8 +371,7 @@ impl Operation {
         let mut batch = Vec::new();
         while let Some(message) = found.next_if_any().await? {
             // Wanted is only what has a goal.
-            if let Ok(goal) = self.goal(message.record(), message.delivery().annotations.as_deref())
-            {
+            if let Some(goal) = self.goal(message.delivery().annotations.as_deref()) {
                 batch.push((goal, message.settled(UNTOUCHED)));
             }
         }
@@ -475,16 +469,14 @@ struct Counts {
     bytes: Goals,
     /// What stays, by the queue that does not take it.
     refused: BTreeMap<Arc<str>, (u64, String)>,
-    without_goal: BTreeMap<NoSource, u64>,
+    without_goal: u64,
     /// What stays behind another message of its group.
     blocked: u64,
 }
 
 impl Counts {
     fn add(&mut self, other: &Counts) {
-        for (why, count) in &other.without_goal {
-            *self.without_goal.entry(*why).or_default() += count;
-        }
+        self.without_goal += other.without_goal;
         for (goal, (count, why)) in &other.refused {
             self.refused.entry(Arc::clone(goal)).or_insert((0, why.clone())).0 += count;
         }
@@ -512,8 +504,7 @@ impl Counts {
             .refused
             .iter()
             .map(|(to, (count, why))| skipped(*count, Some(Arc::clone(to)), why));
-        let lost =
-            self.without_goal.iter().map(|(why, count)| skipped(*count, None, &why.to_string()));
+        let lost = (self.without_goal > 0).then(|| skipped(self.without_goal, None, NO_SOURCE));
         let blocked = (self.blocked > 0).then(|| skipped(self.blocked, None, BLOCKED));
         refused.chain(lost).chain(blocked).collect()
     }
@@ -564,13 +555,9 @@ impl Filter for Look {
         if !self.search.wants(candidate) {
             return false;
         }
-        let message = (candidate.batch, candidate.record);
-        let goal = match self.operation.goal(message, candidate.annotations) {
-            Ok(goal) => goal,
-            Err(why) => {
-                *lock(&self.counts).without_goal.entry(why).or_default() += 1;
-                return false;
-            }
+        let Some(goal) = self.operation.goal(candidate.annotations) else {
+            lock(&self.counts).without_goal += 1;
+            return false;
         };
         if let Some(why) = lock(&self.operation.closed).get(&goal) {
             let mut counts = lock(&self.counts);
