@@ -15,6 +15,7 @@ mod queries;
 mod stored;
 mod subscriptions;
 
+pub use bridges::setting_for_format_6;
 pub use conversion::Conversion;
 pub use document::convert_document;
 pub use flags::Flag;

@@ -1,0 +1,105 @@
+//! What changes for a bridge whose definition stays as it is.
+
+use std::collections::BTreeSet;
+
+use isthmus_model::advisory::TOPIC_EXCHANGE;
+use isthmus_model::{SettingKind, Value};
+
+use super::UNROUTABLE;
+use super::keys::Keys;
+use crate::{Conversion, Flag};
+
+/// Queues by virtual host and name.
+pub(super) type Queues = BTreeSet<(String, String)>;
+
+/// The queues that are subscribed to an SNS topic without raw message delivery.
+pub(super) fn queues_with_envelopes(conversion: &Conversion) -> Queues {
+    let subscriptions = conversion.settings(SettingKind::Subscription);
+    let queues = subscriptions.iter().filter_map(|(key, table)| {
+        let is_raw = matches!(
+            table.get("attributes"),
+            Some(Value::Map(attributes)) if attributes.get("RawMessageDelivery").is_some()
+        );
+        let name = table.get("endpoint")?.as_str()?.rsplit(':').next()?;
+        (table.get("protocol")?.as_str()? == "sqs" && !is_raw)
+            .then(|| (key.vhost.to_string(), name.to_owned()))
+    });
+    queues.collect()
+}
+
+/// The effects of the flags that were disabled. `subscribed` is from [`queues_with_envelopes`].
+pub(super) fn of(
+    conversion: &Conversion,
+    keys: Keys<'_>,
+    subscribed: &Queues,
+) -> Vec<&'static str> {
+    let (source, destination) = (keys.protocol("src"), keys.protocol("dest"));
+    let is_to_aws = matches!(destination, "sqs" | "sns");
+    let is_to_local = keys.local_vhost("dest").is_some();
+    let is_to_fifo = keys.text("dest-uri").is_some_and(|uri| uri.ends_with(".fifo"));
+    let is_move = keys.has("migration");
+    let effects = [
+        (
+            Flag::AwsSemantics,
+            source == "sqs" && destination == "lambda",
+            "Messages that the function fails now return to the SQS queue, so that queue's \
+             visibility timeout and redrive policy apply to them. Check both.",
+        ),
+        (
+            Flag::BridgeEnvelopes,
+            (destination == "sqs" || is_to_local)
+                && keys.local_source_queue().is_some_and(|queue| subscribed.contains(&queue)),
+            "SQS consumers behind it now receive SNS notifications in their envelope. If they expect \
+             the message itself, set `RawMessageDelivery` on the source queue's subscription.",
+        ),
+        (
+            Flag::BridgePassthrough,
+            is_to_aws && is_to_fifo && !is_move && !keys.has("dest-deduplication-id"),
+            "It now keeps the deduplication ID of an SQS or SNS sender, so the destination drops a \
+             message whose ID another sender has used there in the last five minutes. Set \
+             `dest-deduplication-id` if senders' IDs can collide.",
+        ),
+        (
+            Flag::BridgePassthrough,
+            destination == "sns" && !keys.has("dest-overflow"),
+            "It now forwards all attributes of an SNS publisher instead of ten, and SNS does not \
+             deliver more than ten to SQS subscriptions with raw message delivery. Set \
+             `dest-overflow` to `pack` if the topic has such subscriptions.",
+        ),
+        (
+            Flag::FleetProtection,
+            source == "sqs" && is_to_local && addresses_devices(keys),
+            "It now dead-letters the messages for a device that has no subscription or a full \
+             queue, instead of waiting for it. Set `unroutable` to `hold` to keep waiting.",
+        ),
+        (
+            Flag::FleetProtection,
+            is_to_aws && !is_move && adds_topic(keys),
+            "It now adds the attribute `x-isthmus-topic`, which counts towards the limit of ten \
+             attributes. Set `dest-marks` to false if consumers must not get it.",
+        ),
+        (
+            Flag::PipelineDefaults,
+            is_to_local && (source == "kinesis" || keys.has("src-super-stream")),
+            "It now merges the shards of its source by arrival time, so a shard that lags delays the \
+             others. The order within each shard stays.",
+        ),
+    ];
+    let changed =
+        |(flag, applies, detail)| (applies && conversion.was_disabled(flag)).then_some(detail);
+    effects.into_iter().filter_map(changed).collect()
+}
+
+/// Whether each message goes to an MQTT topic of its own, and may be dead-lettered.
+fn addresses_devices(keys: Keys<'_>) -> bool {
+    let is_topic_exchange = keys.text("dest-exchange") == Some(TOPIC_EXCHANGE);
+    let key = keys.text("dest-exchange-key").filter(|_| is_topic_exchange);
+    keys.text("dest-topic").or(key).is_some_and(|topic| topic.contains("${"))
+        && matches!(keys.text(UNROUTABLE), None | Some("dead-letter"))
+}
+
+fn adds_topic(keys: Keys<'_>) -> bool {
+    keys.text("src-exchange") == Some(TOPIC_EXCHANGE)
+        && keys.local_vhost("src").is_some()
+        && keys.get("dest-marks") != Some(&Value::Bool(false))
+}
