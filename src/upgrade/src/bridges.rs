@@ -21,25 +21,56 @@ const RECEIVES_MAX: &str = "dest-max-receive-count";
 const EARLIER_RECEIVES_MAX: i64 = 10;
 
 pub(crate) fn convert(conversion: &mut Conversion) {
-    let mut policies = Policies::default();
-    for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
-        for (key, value) in conversion.settings(kind) {
-            policies.set(&key, Some(&value));
-        }
-    }
+    let policies = policies(conversion);
     let subscribed = effects::queues_with_envelopes(conversion);
     for (key, stored) in conversion.parameters(COMPONENT) {
         let Some(keys) = Keys::of(&key, &stored) else { continue };
         if keys.is_plain_shovel() {
             convert_shovel(conversion, &key, keys);
-        } else if keys.protocol("dest") == "lambda" {
-            convert_lambda_consumer(conversion, &key, keys, &policies);
+        } else if loses_its_limit(conversion, keys, &policies) {
+            convert_lambda_consumer(conversion, &key, keys);
         }
         for detail in effects::of(conversion, keys, &subscribed) {
             conversion.notify(keys.notice(Action::Review, detail));
         }
     }
     links::review(conversion);
+}
+
+impl Conversion {
+    /// Adds notices for the bridges of the configuration file, which only the operator can convert.
+    /// Each is its virtual host, its name and its definition.
+    pub fn review_configured_bridges<'b>(
+        &mut self,
+        bridges: impl IntoIterator<Item = (&'b str, &'b str, &'b Value)>,
+    ) {
+        let (policies, subscribed) = (policies(self), effects::queues_with_envelopes(self));
+        for (vhost, name, definition) in bridges {
+            let key = SettingKey::parameter(vhost, COMPONENT, name);
+            let stored = Table(vec![(keys::VALUE.to_owned(), definition.clone())]);
+            let Some(keys) = Keys::of(&key, &stored) else { continue };
+            if loses_its_limit(self, keys, &policies) {
+                let detail = format!(
+                    "It now retries a failed message until it expires. To keep dead-lettering it, \
+                     set `to.max_receive_count = {EARLIER_RECEIVES_MAX}` in the configuration file."
+                );
+                self.notify(keys.notice(Action::Review, &detail));
+            }
+            for detail in effects::of(self, keys, &subscribed) {
+                self.notify(keys.notice(Action::Review, detail));
+            }
+        }
+    }
+}
+
+fn policies(conversion: &Conversion) -> Policies {
+    let mut policies = Policies::default();
+    for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
+        for (key, value) in conversion.settings(kind) {
+            policies.set(&key, Some(&value));
+        }
+    }
+    policies
 }
 
 /// What to store instead of the setting `stored` while a member with release 0.5 can still become the
@@ -71,19 +102,16 @@ fn convert_shovel(conversion: &mut Conversion, key: &SettingKey, shovel: Keys<'_
     }
 }
 
+/// Whether it is a Lambda consumer that had the earlier default of [`RECEIVES_MAX`].
+fn loses_its_limit(conversion: &Conversion, keys: Keys<'_>, policies: &Policies) -> bool {
+    conversion.was_disabled(Flag::AwsSemantics)
+        && keys.protocol("dest") == "lambda"
+        && !keys.has(RECEIVES_MAX)
+        && !has_redrive_policy(conversion, keys, policies)
+}
+
 /// Without a limit, the messages that a function fails would expire instead of being dead-lettered.
-fn convert_lambda_consumer(
-    conversion: &mut Conversion,
-    key: &SettingKey,
-    consumer: Keys<'_>,
-    policies: &Policies,
-) {
-    if !conversion.was_disabled(Flag::AwsSemantics)
-        || consumer.has(RECEIVES_MAX)
-        || has_redrive_policy(conversion, consumer, policies)
-    {
-        return;
-    }
+fn convert_lambda_consumer(conversion: &mut Conversion, key: &SettingKey, consumer: Keys<'_>) {
     let limit = Value::Int(EARLIER_RECEIVES_MAX);
     conversion.set(key.clone(), consumer.stored_with(RECEIVES_MAX, limit));
     let detail = format!(

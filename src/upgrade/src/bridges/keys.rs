@@ -5,7 +5,7 @@ use percent_encoding::percent_decode_str;
 
 use super::{COMPONENT, UNROUTABLE};
 
-const VALUE: &str = "value";
+pub(super) const VALUE: &str = "value";
 
 /// The definition of a bridge. It may be invalid.
 #[derive(Clone, Copy)]

@@ -112,6 +112,17 @@ fn a_lambda_consumer_keeps_its_ten_attempts() {
 }
 
 #[test]
+fn a_lambda_consumer_of_the_configuration_file_is_only_named() {
+    let mut conversion = Conversion::new(Origin::Stored, vec![Flag::AwsSemantics]);
+    let [plain, limited] =
+        [json!({}), json!({ RECEIVES_MAX: 3 })].map(|more| convert::value(lambda(more)));
+    conversion.review_configured_bridges([("/", "plain", &plain), ("/", "limited", &limited)]);
+    let [notice] = conversion.notices() else { panic!("{:?}", conversion.notices()) };
+    assert_eq!((notice.action, &*notice.object), (Action::Review, "bridge 'plain' in vhost '/'"));
+    assert_eq!(conversion.changes().count(), 0);
+}
+
+#[test]
 fn a_local_redrive_policy_still_decides() {
     let limit = |more| {
         let mut conversion = with_bridge(&[Flag::AwsSemantics], lambda(more));
