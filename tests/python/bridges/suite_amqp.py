@@ -54,9 +54,9 @@ def test_unroutable_messages_wait_for_a_binding(
     assert other.bodies(f"{name}.to", 100) == numbers(100)
 
 
-@pytest.mark.parametrize("has_flag", [True, False])
-def test_a_shovel_drops_unroutable_messages(
-    near: Site, target: tuple[Client, str], name: str, has_flag: bool
+@pytest.mark.parametrize("keys", [{}, {"unroutable": "drop"}])
+def test_a_shovel_drops_unroutable_messages_only_on_request(
+    near: Site, target: tuple[Client, str], name: str, keys: dict[str, str]
 ) -> None:
     other, uri = target
     near.bind(name, "amq.direct", f"{name}.unbound")
@@ -64,16 +64,14 @@ def test_a_shovel_drops_unroutable_messages(
     near.publish(f"{name}.unbound", [b"unroutable"], "amq.direct")
     near.publish(f"{name}.to", numbers(3), "amq.direct")
     other.bind(f"{name}.out", "amq.topic", f"{name}.to")
-    near.api("PUT", "behaviours/client-defaults", {"enabled": has_flag})
-    try:
-        near.bridge(name, src_uri="amqp://", src_queue=name, dest_uri=uri, dest_exchange="amq.topic")
-        if has_flag:
-            near.wait(name, "running", "idle", unroutable=1, forwarded=3, in_flight=0)
-            assert other.bodies(f"{name}.out", 3) == numbers(3)
-        else:
-            near.wait(name, "unroutable", unroutable=0)
-    finally:
-        near.api("PUT", "behaviours/client-defaults", {"enabled": True})
+    near.bridge(name, src_uri="amqp://", src_queue=name, dest_uri=uri, dest_exchange="amq.topic", **keys)
+    if keys:
+        near.wait(name, "running", "idle", unroutable=1, forwarded=3, in_flight=0)
+    else:
+        near.wait(name, "unroutable", unroutable=0)
+        other.bind(f"{name}.late", "amq.topic", f"{name}.unbound")
+        assert other.bodies(f"{name}.late", 1) == [b"unroutable"]
+    assert other.bodies(f"{name}.out", 3) == numbers(3)
 
 
 def test_a_shovel_keeps_messages_for_a_missing_exchange(
@@ -85,7 +83,7 @@ def test_a_shovel_keeps_messages_for_a_missing_exchange(
     near.publish("", numbers(3), name)
     near.api("DELETE", f"exchanges/%2F/{name}")
     near.bridge(name, src_uri="amqp://", src_queue=name, dest_uri=uri)
-    assert "no exchange" in near.wait(name, "refused", unroutable=0)["reason"]
+    assert "no exchange" in near.wait(name, "unroutable", unroutable=0)["reason"]
     near.act(name, "pause")
     near.wait(name, "paused")
     with other.channel() as channel:

@@ -63,7 +63,6 @@ def test_format_3_opens_with_the_same_messages_and_ids(tmp_path):
     assert len(expected["sqs"]) == 5
     with Site(tmp_path / "data", SETTINGS) as site:
         assert look(site) == expected
-        assert not any(flag["enabled"] for flag in site.api("GET", "behaviours"))
         # New checkpoints refer to the old pages.
         old = set(site.data_dir.glob("*.ckp"))
         for at in range(0, len(BACKLOG), 1000):

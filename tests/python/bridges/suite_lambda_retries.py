@@ -117,15 +117,14 @@ def test_an_outage_dead_letters_nothing(near, queues, name):
         near.wait(name, forwarded=2, failed=28, rejected=0)
 
 
-def test_without_the_flag_the_limit_is_ten_unless_disabled(tmp_path):
-    with Site(tmp_path / "data") as site, Function(failing(lambda text: len(function.counts(text)) < 15)) as function:
-        site.api("PUT", "behaviours/aws-semantics", {"enabled": False})
-        for name, keys in [("default", {}), ("unlimited", {"dest_max_receive_count": -1})]:
-            site.fill(name, [name.encode()])
-            site.bridge(name, src_queue=name, **to(function, dest_retry_delay=0, **keys))
-        site.wait("default", failed=10, rejected=1)
-        site.wait("unlimited", failed=14, forwarded=1, rejected=0)
-        status, answer = site.try_bridge("zero", src_queue="q", **to(function, dest_max_receive_count=0))
+def test_the_limit_is_a_positive_number_or_minus_one(near, name):
+    with Function(failing(lambda text: len(function.counts(text)) < 15)) as function:
+        for bridge, limit in [(f"{name}-ten", 10), (f"{name}-unlimited", -1)]:
+            near.fill(bridge, [bridge.encode()])
+            near.bridge(bridge, src_queue=bridge, **to(function, dest_retry_delay=0, dest_max_receive_count=limit))
+        near.wait(f"{name}-ten", failed=10, rejected=1)
+        near.wait(f"{name}-unlimited", failed=14, forwarded=1, rejected=0)
+        status, answer = near.try_bridge(name, src_queue=name, **to(function, dest_max_receive_count=0))
         assert status == 400
         assert "or -1 for no limit" in str(answer)
 

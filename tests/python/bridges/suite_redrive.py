@@ -92,10 +92,27 @@ def test_a_corrected_definition_applies(near, name):
 
     assert run("--dry-run") == (0, [f"would move 1 message to {name}"])
     near.publish(dead(name), [b"no dead letter"])
-    skipped = "skipped 1 message: they are not dead letters of another queue"
+    skipped = "skipped 1 message: they have no recorded source queue; move them instead"
     assert run() == (1, [f"moved 1 message to {name}", skipped])
     [got] = near.take(f"{name}.to", 1)
     assert (got.body, got.headers) == (b"a", {})
+
+
+@pytest.mark.parametrize("has_fixed_destination", [True, False])
+def test_a_dead_letter_without_a_death_is_never_lost(near, name, has_fixed_destination):
+    """Release 0.4 stored them like this."""
+    address = {"x-isthmus-exchange": "amq.direct", "x-isthmus-routing-key": "k"}
+    near.fill(dead(name), [b"a"], headers=address | {"x-isthmus-error": "unroutable"})
+    near.declare(name)
+    keys = {"dest_queue": f"{name}.to"} if has_fixed_destination else to_unbound_key(name) | {"unroutable": "drop"}
+    near.bridge(name, src_queue=name, **keys)
+    near.wait_open(name)
+    assert redrive(near, name)["done"] == 0
+    near.api("POST", f"queues/%2F/{dead(name)}/messages/act", {"do": "move", "to": name, "all": True})
+    near.wait(name, forwarded=int(has_fixed_destination), rejected=int(not has_fixed_destination), in_flight=0)
+    [got] = near.take(f"{name}.to" if has_fixed_destination else dead(name), 1)
+    assert got.body == b"a"
+    assert (address.items() <= got.headers.items()) != has_fixed_destination
 
 
 def test_a_move_task_returns_them_to_a_fifo_queue(near, name):

@@ -19,7 +19,7 @@ class Backdating(FaultySqs):
         return status, response
 
 
-@pytest.mark.parametrize("event", ["crash", "new_bridge", "flag"])
+@pytest.mark.parametrize("event", ["crash", "new_bridge"])
 def test_the_second_message_arrives(tmp_path, far, sqs, name, event):
     source, target = (make_queue(sqs, f"{each}{name}.fifo") for each in "st")
 
@@ -37,13 +37,11 @@ def test_the_second_message_arrives(tmp_path, far, sqs, name, event):
         keys = from_sqs(source, "") | to_sqs("", target) | {"aws_endpoint": proxy.url}
         keys |= {"src_visibility_timeout": 4, "src_wait_time": 1}
         site.bridge("first", **keys)
-        if event == "flag":
-            site.api("PUT", "behaviours/bridge-passthrough", {"enabled": False})
-        assert (relay("240") == "reused") == (event != "flag")
+        assert relay("240") == "reused"
         if event == "crash":
             site.kill()
             site.start()
-        elif event == "new_bridge":
+        else:
             site.api("DELETE", "parameters/shovel/%2F/first")
             site.bridge("second", **keys)
         assert relay("-61") != "reused"

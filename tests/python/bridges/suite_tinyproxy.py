@@ -60,7 +60,7 @@ def secure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Aws]:
         yield aws
 
 
-def test_variables_apply_while_the_flag_is_enabled(
+def test_the_proxy_variables_apply(
     proxy: Tinyproxy, secure: Aws, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with Aws() as plain, Aws() as exempt:
@@ -69,16 +69,9 @@ def test_variables_apply_while_the_flag_is_enabled(
         monkeypatch.setenv("HTTP_PROXY", proxy.url.removeprefix("http://"))
         monkeypatch.setenv("NO_PROXY", f"example.com, 127.0.0.1:{exempt.server_port}")
         with Site(tmp_path / "data") as site:
-
-            def requests(step: str) -> set[str]:
-                for name, aws in {"secure": secure, "plain": plain, "exempt": exempt}.items():
-                    assert outcome(site, name + step, aws.url, **KEY) is None
-                return proxy.requests()
-
-            site.api("PUT", "behaviours/proxy-variables", {"enabled": False})
-            assert requests("1") == set()
-            site.api("PUT", "behaviours/proxy-variables", {"enabled": True})
-            assert requests("2") == {
+            for name, aws in {"secure": secure, "plain": plain, "exempt": exempt}.items():
+                assert outcome(site, name, aws.url, **KEY) is None
+            assert proxy.requests() == {
                 f"CONNECT localhost:{secure.server_port}",
                 f"POST {plain.url}/",
             }
@@ -105,7 +98,6 @@ def test_sts_uses_the_proxy_and_metadata_services_do_not(
             monkeypatch.setenv(f"AWS_{name}", str(value))
         settings = grants("profile:container", "profile:instance") | {"outgoing.proxy": proxy.url}
         with Site(tmp_path / "data", settings) as site, Aws() as sqs:
-            site.api("PUT", "behaviours/proxy-variables", {"enabled": False})
             for name in ("container", "instance"):
                 assert outcome(site, name, sqs.url, aws_credentials=f"profile:{name}") is None
     assert sqs.keys == {"container": "a.container.token", "instance": "a.latest.name"}

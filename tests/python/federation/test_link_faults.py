@@ -11,8 +11,7 @@ from helpers import Consumer
 from linkload import RECOVERED_WITHIN_S, Load
 from members import DUPLICATE, Client, Member, numbers, until
 from relay import Relay
-from releases import release_binary_or_skip
-from sides import RABBITS, Site, any_pair, isthmus_downstream
+from sides import Site, any_pair, isthmus_downstream
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 DELAY_S = 0.05
@@ -191,46 +190,3 @@ def test_no_confirmed_message_is_lost_when_leaders_are_killed(tmp_path):
             cluster.heal()
         for load in loads:
             load.check()
-
-
-if RABBITS:
-
-    @pytest.mark.parametrize("kind", RABBITS)
-    @pytest.mark.timeout(300)
-    def test_rabbitmq_keeps_federating_through_an_upgrade(federation_servers, tmp_path, kind):
-        """From dfe51ce2, which has no exchange type `x-federation-upstream`."""
-        up = Member(tmp_path / "data")
-        up.program = release_binary_or_skip("dfe51ce2")
-        down = Site(*federation_servers.get(kind, "down"), "upgrade")
-        with up, Relay(up.ports["amqp"]) as relay:
-            down.subscribe("a")
-            down.declare("fed")
-            down.federate(up.uri(relay.port) + "/%2F")
-            down.wait_links(2)
-            up.wait_bound("fed", "a")
-
-            def publish(start):
-                for exchange, key, _ in ROUTES.values():
-                    up.publish(key, numbers(20, start), exchange)
-
-            def receive(start):
-                for _, _, queue in ROUTES.values():
-                    # The outage may have lost acknowledgements.
-                    with down.channel() as channel:
-                        consumer = Consumer(channel, queue, auto_ack=True)
-                        while not set(numbers(20, start)) <= set(consumer.bodies):
-                            consumer.wait_for(len(consumer.bodies) + 1)
-
-            publish(0)
-            receive(0)
-            with relay.outage():
-                publish(20)
-                up.program = None
-                up.restart()
-            receive(20)
-            down.wait_links(2)
-            down.bind("inbox", "fed", "b")
-            up.wait_bound("fed", "a", "b")
-            publish(40)
-            receive(40)
-            down.api("DELETE", "vhosts/{vhost}")

@@ -147,8 +147,6 @@ def test_a_broad_policy_skips_the_buffer_of_a_bridge(mesh):
     with relay.outage():
         east.publish("k", numbers(7), "amq.fanout")
     assert west.bodies("inbox", 7) == numbers(7)
-    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
-    assert "'bridge.out'" in until(lambda: findings(east, "buffer_policy"))[0]["reason"]
 
 
 def test_a_broad_operator_policy_skips_only_real_mesh_buffers(mesh):
@@ -179,17 +177,6 @@ def test_a_broad_operator_policy_bounds_a_federation_buffer_without_loss(mesh):
         channel.confirm_delivery()
         channel.basic_publish("", buffer, b"one too many")
     assert east.bodies(buffer, 3) == numbers(3)
-
-
-def test_a_broad_operator_policy_on_a_federation_buffer_is_a_finding(mesh):
-    east = mesh["east"]
-    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
-    federate(mesh)
-    set_operator_policy(east, "all", ".*", {"max-length": 100})
-    [found] = until(lambda: findings(east, "buffer_policy"))
-    assert "1 buffer " in found["reason"] and "federation: amq.topic -> west" in found["reason"]
-    set_operator_policy(east, "links", "^federation: ", {"max-length": 100}, priority=1)
-    until(lambda: not findings(east, "buffer_policy"))
 
 
 def test_a_redrive_policy_works_at_the_other_member(mesh):
@@ -278,35 +265,6 @@ def test_a_link_keeps_waiting_for_its_only_subscriber(mesh):
     east.publish("k", numbers(2), other)
     west.wait_count("inbox", 2)
     assert west.bodies("alone", 3) == numbers(3)
-
-
-def test_without_its_flag_a_broad_policy_limits_a_federation_buffer(mesh):
-    east = mesh["east"]
-    federate(mesh)
-    body = {"pattern": ".*", "apply-to": "queues", "definition": {"max-length": 100}}
-    east.api("PUT", "policies/{vhost}/all", body)
-    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
-    [found] = until(lambda: findings(east, "buffer_policy"))
-    assert "1 buffer " in found["reason"] and "federation: amq.topic -> west" in found["reason"]
-    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": True})
-    until(lambda: not findings(east, "buffer_policy"))
-
-
-def test_without_its_flag_a_link_waits_for_a_full_queue(mesh):
-    east, west = mesh
-    west.api("PUT", "behaviours/link-diversion", {"enabled": False})
-    for member in mesh:
-        for queue, limit in [("inbox", 100), ("full", 1)]:
-            member.declare(queue, x_max_length=limit, x_overflow="reject-publish")
-            member.bind(queue, "amq.direct", "west" if member is west else "east")
-    until(lambda: "west" in east.bound_keys("amq.direct"))
-    until(lambda: "east" in west.bound_keys("amq.direct"))
-    east.publish("west", numbers(3), "amq.direct")
-    until(lambda: west.links(state="full"))
-    # The link in the other direction starts to wait later, and shows when the time is up.
-    west.publish("east", numbers(3), "amq.direct")
-    assert east.bodies("inbox", 3) == numbers(3)
-    assert west.links(state="full", diverted=0)
 
 
 def test_a_buffer_stores_transient_messages_for_a_quorum_queue(mesh, exchange):
