@@ -130,6 +130,11 @@ impl Configured {
         flatten(table, "", &mut keys);
         Ok(Configured { vhost: vhost.to_owned(), name: name.to_owned(), value: Value::Map(keys) })
     }
+
+    /// Its virtual host, its name, and its keys as a `shovel` parameter has them.
+    pub fn parts(&self) -> (&str, &str, &Value) {
+        (&self.vhost, &self.name, &self.value)
+    }
 }
 
 /// Spells the keys of the file as those of the parameter. It goes two tables deep at most.
