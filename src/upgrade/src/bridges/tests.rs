@@ -31,7 +31,9 @@ fn lambda(more: Json) -> Json {
 
 fn with_bridge(disabled: &[Flag], keys: Json) -> Conversion {
     let mut conversion = Conversion::new(Origin::Stored, disabled.to_vec());
-    conversion.add_setting(key(), Arc::new(table(json!({ "value": keys, "owner": "anna" }))));
+    let mut stored = json!({ "owner": "anna" });
+    stored["value"] = keys;
+    conversion.add_setting(key(), Arc::new(table(stored)));
     conversion
 }
 
@@ -41,8 +43,10 @@ fn add_queue(conversion: &mut Conversion, vhost: &str, name: &str, arguments: Js
 }
 
 fn add_policy(conversion: &mut Conversion, name: &str, pattern: &str, definition: Json) {
-    let policy = table(json!({ "pattern": pattern, "definition": definition }));
-    conversion.add_setting(SettingKey::of_vhost(SettingKind::Policy, "/", name), Arc::new(policy));
+    let mut policy = json!({ "pattern": pattern });
+    policy["definition"] = definition;
+    let key = SettingKey::of_vhost(SettingKind::Policy, "/", name);
+    conversion.add_setting(key, Arc::new(table(policy)));
 }
 
 /// The value of the bridge's key `name` after the conversion, and the actions of the notices.
