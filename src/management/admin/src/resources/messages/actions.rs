@@ -585,7 +585,7 @@ impl Filter for Look {
 mod tests {
     use axum::http::Method;
     use isthmus_broker::{Receive, Unrestricted};
-    use isthmus_model::{BatchBuilder, EncodingId, RecordFlags};
+    use isthmus_model::{Batch, BatchBuilder, EncodingId, RecordFlags};
     use serde_json::{Value, json};
 
     use super::*;
