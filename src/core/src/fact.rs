@@ -277,7 +277,7 @@ pub enum Fact {
     },
     /// A page that later facts of the same checkpoint refer to.
     Page(Arc<Page>),
-    /// The pages of a file, in a checkpoint of format 4. Its reader replaces this fact
+    /// The pages of a file, in a checkpoint. Its reader replaces this fact
     /// ([`IndexRef::resolve`]).
     PageIndex(IndexRef),
     /// Messages of a queue that are in a page, in a checkpoint.

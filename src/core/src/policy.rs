@@ -64,11 +64,9 @@ const WITHOUT_EFFECT: [&str; 14] = [
     "queue-mode",
     "queue-version",
     "target-group-size",
-    CACHE_PERSISTENCE,
+    // A cache is stored if its messages are.
+    "x-cache-persistence",
 ];
-
-/// A cache is stored if its messages are.
-const CACHE_PERSISTENCE: &str = "x-cache-persistence";
 
 /// Keys that would change what queues and exchanges do, in ways that none here does.
 const NOT_IMPLEMENTED: [&str; 1] = ["shards-per-node"];
@@ -319,11 +317,6 @@ pub struct Policy {
     priority: i64,
     definition: Definition,
     without_effect: Vec<Arc<str>>,
-    /// Whether it has a key that needs data format 4.
-    needs_format_4: bool,
-    /// The same for format 5.
-    pub(crate) needs_format_5: bool,
-    needs_format_6: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
     skipped_types: SkippedTypes,
@@ -368,9 +361,6 @@ impl Policy {
             priority,
             definition: Definition::default(),
             without_effect: Vec::new(),
-            needs_format_4: false,
-            needs_format_5: false,
-            needs_format_6: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
             skipped_types: SkippedTypes::of(definition, apply_to),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
@@ -381,35 +371,6 @@ impl Policy {
         }
         policy.read_definition(kind, definition)?;
         Ok(policy)
-    }
-
-    /// Whether releases that know only the first format of the log can read this policy of `kind`.
-    /// They pass over the whole policy if not.
-    pub(crate) fn is_of_first_format(&self, kind: SettingKind) -> bool {
-        let definition = &self.definition;
-        let is_long = |ms: Option<u64>| ms.is_some_and(|ms| ms > u64::from(u32::MAX));
-        !is_long(definition.message_ttl_ms)
-            && !is_long(definition.expires_ms)
-            && definition.delivery_limit != Some(UNLIMITED)
-            && definition.consumer_timeout_ms.is_none()
-            && definition.retry_type.is_none()
-            && definition.retry_min_ms.or(definition.retry_max_ms).is_none()
-            && (kind == SettingKind::Policy || definition.overflow.is_none())
-            && !self.pattern.backtracks()
-    }
-
-    /// Whether it needs data format 4. Earlier releases would pass over the whole policy.
-    pub(crate) fn needs_format_4(&self) -> bool {
-        self.needs_format_4
-    }
-
-    /// The same for format 6.
-    pub(crate) fn needs_format_6(&self) -> bool {
-        let Definition { transient_messages, upstreams, .. } = &self.definition;
-        self.needs_format_6
-            || transient_messages.is_some()
-            || self.pattern.is_translated()
-            || matches!(upstreams, Some(Upstreams::Matching(pattern)) if pattern.is_translated())
     }
 
     /// Refuses a new policy with an invalid setting for streams. [`Policy::parse`] ignores such a
@@ -440,14 +401,11 @@ impl Policy {
             let key = key.as_str();
             let is_jms = d.read_jms_key(key, value)?;
             let is_of_delivery = d.delivery.read(key, value, self.apply_to)?;
-            self.needs_format_5 |= is_of_delivery;
             if !is_of_delivery {
                 jms_keys::check_scope(key, is_jms, self.apply_to)?;
             }
             let federates = d.read_federation_key(key, value)?;
-            self.needs_format_4 |= is_jms || federates;
             let deduplicates = d.dedup.read(key, value, self.apply_to)?;
-            self.needs_format_6 |= deduplicates || key == CACHE_PERSISTENCE;
             // RabbitMQ 4.2 does not have these keys, so the policy was not written for its rules.
             if is_jms || is_of_delivery || key.starts_with("delayed-retry-") {
                 self.skipped_types = SkippedTypes::default();
@@ -538,7 +496,8 @@ impl Policy {
         self.skipped_types.key_for(def)
     }
 
-    fn matches_queue(&self, def: &QueueDef) -> bool {
+    /// Whether it applies to a queue, unless the type or the purpose of the queue exempts it.
+    pub fn matches_queue(&self, def: &QueueDef) -> bool {
         // Its limits and times to live would discard the dead letters that it has saved.
         self.apply_to.includes_queue(def)
             && (self.fits_streams || !def.is_stream())

@@ -32,11 +32,6 @@ pub trait BindingFilter: fmt::Debug + Send + Sync {
     fn reads_arrival_time(&self) -> bool {
         false
     }
-
-    /// Whether releases before data format 4 cannot compile it.
-    fn needs_format_4(&self) -> bool {
-        false
-    }
 }
 
 /// Compiles the filter in the arguments of a binding, or says what is wrong with it.

@@ -335,7 +335,7 @@ pub struct Transfer {
     /// Whether they stay in their queue as well. If not, they must be checked out, and those that are
     /// not any more are left out.
     pub copies: bool,
-    /// Whether they are dead letters that get another attempt. With the flag `aws-semantics`, this
-    /// sets [`Annotations::redriven_at`](crate::Annotations::redriven_at).
+    /// Whether they are dead letters that get another attempt. This sets
+    /// [`Annotations::redriven_at`](crate::Annotations::redriven_at).
     pub redrives: bool,
 }

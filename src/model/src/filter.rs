@@ -9,7 +9,7 @@ use crate::{Annotations, Batch, Record, Sequence, Time};
 /// What a filter knows beside the message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FilterContext {
-    /// Whether [`Behaviour::TypedSelectors`](crate::Behaviour) is enabled.
+    /// Not read. Goes with its last writer.
     pub typed_selectors: bool,
     /// When the message arrived, in Unix time.
     pub arrived_at: Time,

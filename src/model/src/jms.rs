@@ -121,9 +121,7 @@ pub enum Failure {
     Poison,
     /// The client has had it before. It is dead-lettered as poison is, and never retried.
     Duplicate,
-    /// AMQP 1.0's `undeliverable-here`. It means poison with
-    /// [`Behaviour::JmsDeadLetters`](crate::Behaviour), and [`Outcome::Modify`](crate::Outcome)
-    /// without.
+    /// AMQP 1.0's `undeliverable-here`. It is dead-lettered as poison is.
     Undeliverable {
         /// Whether the delivery counts as failed.
         delivery_failed: bool,

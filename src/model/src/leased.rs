@@ -166,7 +166,7 @@ pub struct QueueDescription {
     pub arguments: Table,
     /// The options in effect.
     pub options: Box<crate::QueueOptions>,
-    /// Whether [`Behaviour::JmsDeadLetters`](crate::Behaviour) is enabled.
+    /// Not read. Goes with its last writer.
     pub jms_dead_letters: bool,
 }
 

@@ -96,7 +96,7 @@ impl BatchAnnotations {
         })))
     }
 
-    /// Sets [`BatchAnnotations::times_ms`] of a relayed batch. Needs format 5.
+    /// Sets [`BatchAnnotations::times_ms`] of a relayed batch.
     #[must_use]
     pub fn with_times(mut self, times_ms: Vec<u64>) -> BatchAnnotations {
         if let Some(carried) = &mut self.0 {

@@ -169,8 +169,7 @@ impl Schedule {
         self.repeat != 0 || self.cron.is_some()
     }
 
-    /// Its delay, if it is no more than a delay of 32 bits, which data format 3 can hold. 0 if it
-    /// asks for nothing.
+    /// Its delay, if it is no more than a delay of 32 bits. 0 if it asks for nothing.
     #[inline]
     pub fn plain_delay_ms(&self) -> Option<u32> {
         let is_plain = !self.recurs() && self.lead_ms() == self.delay_ms;

@@ -44,7 +44,7 @@ pub enum SettingKind {
     IdentityPolicy = 16,
     /// An IAM role.
     Role = 17,
-    /// An enabled [behaviour flag](crate::Behaviour).
+    /// An enabled behaviour flag of releases 0.3 to 0.5. Only upgrades read and write it.
     Behaviour = 18,
     /// A platform application of SNS: the credentials for one push service.
     PlatformApplication = 19,

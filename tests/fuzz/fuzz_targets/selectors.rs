@@ -12,7 +12,7 @@ use isthmus_selector::sql::{Scalar, SqlFilter};
 use isthmus_selector::{CompiledSelector, Selector, Value};
 use libfuzzer_sys::fuzz_target;
 
-/// Evaluates as with the behaviour flag `typed-selectors`.
+/// Evaluates with ActiveMQ's comparisons.
 fn selects_typed(selector: &Selector, text: &str) -> bool {
     let (none, flags) = (Span::default(), RecordFlags::default());
     let record = Record {
@@ -34,7 +34,7 @@ fn selects_typed(selector: &Selector, text: &str) -> bool {
         redelivered: true,
         delivery_count: u32::MAX,
         annotations: Some(&annotations),
-        context: FilterContext { typed_selectors: true, ..FilterContext::default() },
+        context: FilterContext::default(),
     };
     selector.selects(Encodings(&[]), &candidate)
 }

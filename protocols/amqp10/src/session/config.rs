@@ -35,8 +35,6 @@ pub struct SessionConfig {
     pub anonymous: Option<Credentials>,
     /// Random bits for the names of temporary queues and topics.
     pub name_secret: u128,
-    /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
-    pub stream_options: bool,
     /// Prefixes of addresses.
     pub prefixes: Prefixes,
     /// Whether `A::Q` is the queue `Q`, as in Artemis.
@@ -67,7 +65,6 @@ impl SessionConfig {
             has_certificate: false,
             anonymous: None,
             name_secret: 0,
-            stream_options: true,
             splits_at_double_colon: true,
             accepts_unverified_user: false,
             verifies_jms_user: false,
@@ -80,7 +77,7 @@ impl SessionConfig {
     pub(super) fn syntax(&self) -> Syntax {
         Syntax {
             prefixes: self.prefixes.clone(),
-            has_stream_options: self.stream_options,
+            has_stream_options: true,
             splits_at_double_colon: self.splits_at_double_colon,
         }
     }

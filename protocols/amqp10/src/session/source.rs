@@ -57,7 +57,6 @@ impl Plan<'_> {
     fn stream_options(
         &mut self,
         text: &str,
-        has_options: bool,
         address: &Address,
         properties: Item<'_>,
     ) -> Result<(), Fault> {
@@ -65,9 +64,8 @@ impl Plan<'_> {
         let is_in_name = |options: &str| {
             address.nodes.iter().any(|node| !node.is_queue() || node.key.contains(options))
         };
-        let options = stream_options::split(text).filter(|(_, options)| {
-            has_options && address.rules == Rules::Jms && !is_in_name(options)
-        });
+        let options = stream_options::split(text)
+            .filter(|(_, options)| address.rules == Rules::Jms && !is_in_name(options));
         let options = options.map(|(_, options)| stream_options::arguments(options));
         let options = options.transpose().map_err(|text| Fault::new(INVALID_FIELD, text))?;
         let mut arguments = options.unwrap_or_default();
@@ -279,14 +277,13 @@ impl Amqp10Session {
             Some(address) => text.push_str(address),
             None => return Err(Fault::new(INVALID_FIELD, "a source needs an address, or dynamic")),
         }
-        let has_options = self.config.stream_options;
         let kind = kind_of_terminus(source.capabilities);
         let address = self.config.syntax().parse(&text, kind)?;
         // Filters come before the options: of two arguments with one name, the first applies.
         let filters = plan.filters(source.filter, &address, self.config.encodings)?;
         let (name, options) = split_options(&text);
         plan.options(options)?;
-        plan.stream_options(name, has_options, &address, request.properties)?;
+        plan.stream_options(name, &address, request.properties)?;
         plan.consumer.audience.is_rabbitmq = address.rules != Rules::Jms;
         if let Some(outcome) = outcome_of(source.default_outcome)? {
             plan.consumer.default_outcome = outcome;

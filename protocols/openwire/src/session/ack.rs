@@ -87,7 +87,7 @@ impl OpenWireSession {
                     // The client does not know yet that its first copy was rolled back.
                     return self.settle(request, in_runs(&entries, returned(false)));
                 }
-                return self.poison(request, entries, ack.cause);
+                return self.poison(request, &entries, ack.cause);
             }
             // If the transaction is not open, its commit fails and the messages stay unacknowledged.
             (_, Some(transaction)) => {

@@ -8,7 +8,6 @@ use isthmus_model::{CommandError, ConsumerId, Reply, Token, TopologyChange, Xid}
 
 use super::connect::Login;
 use super::consumer::Entry;
-use super::poison::Poisoned;
 use super::send::Sent;
 use super::subscribe::Opening;
 use super::{OpenWireSession, Phase};
@@ -36,7 +35,6 @@ pub(super) enum Wait {
     Found((i64, i64), Option<Box<Opening>>),
     /// A queue that matches a pattern is consumed from, if the user may.
     Matched(ConsumerId),
-    Poisoned(Box<Poisoned>),
     /// A local transaction, with the deliveries that it acknowledges.
     Committed(Request, Vec<Entry>),
     Branch(Request, Xid, TransactionOp),
@@ -53,7 +51,6 @@ pub(super) enum AfterSetup {
     /// A temporary destination is created, or deleted if the flag is set.
     Temporary(Request, bool),
     Consumer(Box<Opening>),
-    Poisoned(Box<Poisoned>),
 }
 
 impl OpenWireSession {
@@ -104,7 +101,6 @@ impl OpenWireSession {
             Some(Wait::Attached(opening)) => self.attached(opening, answer),
             Some(Wait::Found(id, opening)) => self.found(id, opening, answer),
             Some(Wait::Matched(source)) => self.matched(source, &answer),
-            Some(Wait::Poisoned(poisoned)) => self.go_on_with_poison(poisoned, answer),
             Some(Wait::Committed(request, held)) => self.committed(request, held, answer),
             Some(Wait::Branch(request, xid, op)) => self.branch_answered(request, &xid, op, answer),
             Some(Wait::Recovered(request)) => self.recovered(request, answer),
@@ -151,7 +147,6 @@ impl OpenWireSession {
                 self.tell(request, result);
             }
             AfterSetup::Consumer(opening) => self.attach(opening, result),
-            AfterSetup::Poisoned(poisoned) => self.move_poison(poisoned, result),
         }
     }
 

@@ -43,8 +43,6 @@ pub struct SessionConfig {
     pub anonymous_fallback: bool,
     /// Unpredictable and unique to this session, for the names of its subscriptions' queues.
     pub name_secret: u128,
-    /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
-    pub stream_options: bool,
     /// Milliseconds from 1970 to the zero of the session's time.
     pub unix_ms_at_zero: i64,
     /// Reads the messages of other protocols.
@@ -72,7 +70,6 @@ impl SessionConfig {
             allows_anonymous: false,
             anonymous_fallback: false,
             name_secret: 0,
-            stream_options: true,
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
             reply_boards: Arc::default(),

@@ -19,9 +19,8 @@ use super::answers::{AfterSetup, Wait};
 use crate::codec::{Request, Text, WireDestination};
 use crate::fault::{Exception, Fault};
 
+#[derive(Default)]
 pub(super) struct Destinations {
-    /// See [`SessionConfig::stream_options`](super::SessionConfig::stream_options).
-    has_stream_options: bool,
     /// What the names of this user's temporary destinations begin with.
     prefix: String,
     /// The keys of the temporary destinations that this connection has created.
@@ -56,16 +55,12 @@ fn invalid(error: &CommandError) -> Fault {
     Exception::InvalidDestination.with(error.to_string())
 }
 
+/// Splits a destination's name into a stream and its options; `None` if it has none.
+pub(super) fn split_stream(kind: Kind, name: &str) -> Option<(&str, &str)> {
+    stream_options::split(name).filter(|_| kind == Kind::Queue)
+}
+
 impl Destinations {
-    pub(super) fn new(has_stream_options: bool) -> Destinations {
-        Destinations { has_stream_options, prefix: String::new(), own: BTreeSet::new() }
-    }
-
-    /// Splits a destination's name into a stream and its options; `None` if it has none.
-    pub(super) fn split_stream<'a>(&self, kind: Kind, name: &'a str) -> Option<(&'a str, &'a str)> {
-        stream_options::split(name).filter(|_| self.has_stream_options && kind == Kind::Queue)
-    }
-
     pub(super) fn set_user(&mut self, user: &str) {
         self.prefix = format!("{:032x}.", u128::from_be_bytes(Blake2s::<U16>::digest(user).into()));
     }
@@ -76,7 +71,7 @@ impl Destinations {
             true => Ok(vec![self.resolve_one(wire)?]),
             false => {
                 let name = wire.name.decode();
-                let stream = self.split_stream(wire.kind, &name);
+                let stream = split_stream(wire.kind, &name);
                 Destination::parse_list(stream.map_or(&name, |(stream, _)| stream), wire.kind)
                     .map_err(|e| invalid(&e))
             }

@@ -89,7 +89,7 @@ impl OpenWireSession {
             gate: PublishGate::new(),
             quota: Arc::default(),
             sessions: HashMap::new(),
-            destinations: destinations::Destinations::new(config.stream_options),
+            destinations: destinations::Destinations::default(),
             sending: send::Sending::default(),
             consumers: consumer::Consumers::new(unix_ms),
             transactions: transaction::Transactions::default(),

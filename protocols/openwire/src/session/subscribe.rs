@@ -25,6 +25,7 @@ use super::OpenWireSession;
 use super::advisory::TEMPORARY_QUEUES;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
+use super::destinations::split_stream;
 use super::not_local::NotLocal;
 use crate::codec::{ConsumerInfo, Request, types};
 use crate::fault::{Exception, Fault};
@@ -94,7 +95,7 @@ impl OpenWireSession {
         let mut attach = self.attach_of(info)?;
         let mut opening = self.plan(request, info, &parts)?;
         let name = info.destination.name.decode();
-        if let Some((_, options)) = self.destinations.split_stream(info.destination.kind, &name) {
+        if let Some((_, options)) = split_stream(info.destination.kind, &name) {
             opening.read_stream(&parts)?;
             let arguments = stream_options::arguments(options);
             attach
@@ -318,10 +319,7 @@ impl OpenWireSession {
         queue: Result<Arc<str>, CommandError>,
     ) {
         if opening.origin == Origin::Pattern {
-            if matches!(
-                queue,
-                Err(CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_))
-            ) {
+            if matches!(queue, Err(CommandError::NotImplemented(_))) {
                 return self.go_on_opening(opening);
             }
             opening.origin = Origin::Queue;

@@ -1,4 +1,4 @@
-//! Changes the relation of log time to Unix time. The log must be in format 5.
+//! Changes the relation of log time to Unix time.
 
 use std::sync::Arc;
 

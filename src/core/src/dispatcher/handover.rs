@@ -111,9 +111,7 @@ impl Dispatcher {
     pub fn promotions(&self) -> Option<Vec<Promotion>> {
         let (mut all, mut positions) = (Vec::new(), HashMap::new());
         let queues = self.durable_queues().into_iter().filter_map(|id| self.queues.get(id));
-        for queue in
-            queues.filter(|it| self.turn.logs_watermarks() && it.keeps_transient(&self.turn))
-        {
+        for queue in queues.filter(|it| it.keeps_transient()) {
             for part in queue.volatile().iter() {
                 let Part::Here(run) = part else { continue };
                 let shared = (Arc::as_ptr(&run.batch), run.annotations.as_ref().map(Arc::as_ptr));

@@ -72,7 +72,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::presence::Arrival;
-use isthmus_model::{Batch, Behaviour, Event, IdMap, QueueId, Reply, SessionId, SettingKey, Table};
+use isthmus_model::{Batch, Event, IdMap, QueueId, Reply, SessionId, SettingKey, Table};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -217,9 +217,9 @@ impl Dispatcher {
         self.turn.proposals.has_facts()
     }
 
-    /// Whether [`Behaviour::TypedSelectors`] is enabled.
+    /// Always true. Goes with its last caller.
     pub fn has_typed_selectors(&self) -> bool {
-        self.turn.is_enabled(Behaviour::TypedSelectors)
+        true
     }
 
     /// The oldest entry taken is committed, and the ledger has applied it.
@@ -228,8 +228,6 @@ impl Dispatcher {
     /// If none was taken.
     pub fn committed(&mut self, ledger: &Ledger) {
         self.turn.follow(ledger);
-        self.catalog.follow_flags(ledger);
-        self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {
             self.take_effect(ledger, effect);
         }

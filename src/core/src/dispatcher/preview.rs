@@ -157,8 +157,7 @@ impl Dispatcher {
             let age = self.ready_age(ledger, id);
             let has_expired = |ms| age >= Duration::from_millis(ms);
             after.message_ttl_ms.is_some_and(has_expired)
-                && (!new.spares_backlog
-                    || queue.shortest_arrival_ttl_ms(&self.turn, age).is_some_and(has_expired))
+                && queue.shortest_arrival_ttl_ms(&self.turn, age).is_some_and(has_expired)
         };
         let is_deleted =
             is_lower(after.expires_ms, before.expires_ms) && queue.consumers.is_empty();

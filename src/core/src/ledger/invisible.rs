@@ -1,4 +1,4 @@
-//! Queue state added by format 3: invisible messages, mutable attributes and deduplication records.
+//! Queue state beside the messages: invisible messages, mutable attributes and deduplication records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 use isthmus_model::QueueId;
 
 use super::{Ledger, QueueLedger};
+use crate::Fact;
 use crate::answers::Answers;
 use crate::dedup::DedupScope;
 use crate::groups::Groups;
 use crate::leases::LeasedRun;
-use crate::{FORMAT_3, Fact};
 
 /// Answers in one fact of a checkpoint.
 const ANSWERS_MAX: usize = 1024;
@@ -28,10 +28,7 @@ impl Ledger {
         &self.answers
     }
 
-    /// # Panics
-    /// If the log is not in the format that has such facts: other members could not read them.
     pub(super) fn apply_invisible(&mut self, fact: &Fact) {
-        assert!(self.format() >= FORMAT_3, "{fact:?} in a log of format {}", self.format());
         match fact {
             Fact::Lease { queue, first, len, lease } => {
                 self.change(*queue, |queue| queue.leases.set(*first, *len, *lease));
@@ -65,7 +62,7 @@ impl Ledger {
                     }
                 }
             }
-            _ => unreachable!("not a fact of format {FORMAT_3}: {fact:?}"),
+            _ => unreachable!("not a fact of leases, attributes or answers: {fact:?}"),
         }
     }
 
@@ -217,12 +214,5 @@ mod tests {
         assert!(forgetful.answers().is_empty());
         apply(&mut ledger, vec![Fact::DeleteQueue { id: QUEUE }]);
         assert!(ledger.answers().is_empty());
-    }
-
-    #[test]
-    #[should_panic(expected = "in a log of format 2")]
-    fn older_members_are_not_given_what_they_cannot_read() {
-        let mut ledger = Ledger::new();
-        apply(&mut ledger, vec![Fact::EndLease { queue: QUEUE, first: 1, len: 1 }]);
     }
 }

@@ -85,11 +85,7 @@ impl QueueLedger {
     }
 
     /// What a checkpoint has of a stream beside its tail.
-    pub(super) fn stream_facts(
-        &self,
-        queue: QueueId,
-        format: u32,
-    ) -> impl Iterator<Item = Fact> + '_ {
+    pub(super) fn stream_facts(&self, queue: QueueId) -> impl Iterator<Item = Fact> + '_ {
         let changes = self.stream.iter().flat_map(move |stream| {
             let StreamLedger { first, first_ms, bytes, last_batch, last_ms, layout, .. } = **stream;
             let state = [
@@ -97,13 +93,11 @@ impl QueueLedger {
                 StreamChange::End { bytes, last_batch, last_ms },
                 StreamChange::Layout(layout),
                 StreamChange::Control(stream.control),
+                StreamChange::Timelines(stream.timelines.clone()),
             ];
             let (offsets, publishers) = (stream.offsets.iter(), stream.publishers.iter());
             state
                 .into_iter()
-                .chain(
-                    (format >= FORMAT_5).then(|| StreamChange::Timelines(stream.timelines.clone())),
-                )
                 .chain(stream.segments.iter().copied().map(StreamChange::Segment))
                 .chain(offsets.map(|(name, n)| StreamChange::Offset(Arc::clone(name), Some(*n))))
                 .chain(
@@ -115,7 +109,7 @@ impl QueueLedger {
 }
 
 impl Ledger {
-    /// The timeline of messages that are appended now. Only the legacy one can end within a term.
+    /// The timeline of messages that are appended now. Logs before format 5 have only one.
     #[inline]
     pub(crate) fn timeline(&self) -> Timeline {
         if self.format() < FORMAT_5 || self.salt == IdSalt::NONE {

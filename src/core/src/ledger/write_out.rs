@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::{IdSalt, QueueId, Sequence};
 
-use super::{FORMAT_5, FORMAT_FIRST, Ledger, QueueLedger, client_bytes};
+use super::{Ledger, QueueLedger, client_bytes};
 use crate::groups::Groups;
 use crate::paging::{Gathered, IndexRef, Originals, Page, PageKey, Piece, WrittenRun};
 use crate::topology::{HOLDING_PREFIX, QueueEntry};
@@ -202,9 +202,7 @@ impl Ledger {
         let indexes = self.indexes(&ids);
         let mut known: HashSet<PageKey> = HashSet::new();
         let mut originals = Originals::default();
-        let format = self.format();
-        let shares =
-            move |id| format >= FORMAT_5 && self.queue(id).is_some_and(|q| q.shares_bodies);
+        let shares = move |id| self.queue(id).is_some_and(|q| q.shares_bodies);
         let queues = ids.into_iter().filter_map(move |id| Some((id, self.queues.get(id)?)));
         let messages = queues.flat_map(move |(id, queue)| {
             let state = Fact::QueueState {
@@ -218,14 +216,14 @@ impl Ledger {
             let beside = Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id));
             let watermark = Some(queue.watermark).filter(|below| *below != Sequence::MAX);
             let beside = beside.chain(watermark.map(|below| Fact::Watermark { queue: id, below }));
-            let beside = beside.chain(queue.stream_facts(id, format)).map(Message::State);
+            let beside = beside.chain(queue.stream_facts(id)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
         });
         let messages = messages.flat_map(move |message| -> Vec<Fact> {
             match message {
                 Message::State(state) => vec![state],
                 Message::Part(id, Part::Here(run)) if use_log && run.logged_at > 0 => {
-                    logged(id, run, format)
+                    vec![logged(id, run)]
                 }
                 Message::Part(id, Part::Here(run)) if shares(id) => {
                     restore_once(id, run, &mut originals)
@@ -367,22 +365,17 @@ fn fit(piece: &Part, bytes: u64, messages: u64, at_least_one: bool) -> Option<Pa
     }
 }
 
-/// Messages that have failed may be one run, though the log has them in several placements.
-/// Releases that know only the first format do not find such a run there, so for them each message
-/// is said by itself.
-fn logged(queue: QueueId, run: &MessageRun, format: u32) -> Vec<Fact> {
-    let is_split = format == FORMAT_FIRST && run.delivery_count > 0;
-    let (count, len) = if is_split { (run.len, 1) } else { (1, run.len) };
-    let fact = |at| Fact::Logged {
+/// The run as a checkpoint keeps it if the log has its bodies.
+fn logged(queue: QueueId, run: &MessageRun) -> Fact {
+    Fact::Logged {
         queue,
-        first: run.first + u64::from(at),
-        len,
+        first: run.first,
+        len: run.len,
         enqueued_at: run.enqueued_at,
         delivery_count: run.delivery_count,
         annotations: run.annotations.clone(),
         logged_at: run.logged_at,
-    };
-    (0..count).map(fact).collect()
+    }
 }
 
 /// The run as a checkpoint keeps it, with just its own bytes.

@@ -1,4 +1,4 @@
-//! The keys of RabbitMQ's deduplication plugin. They need data format 6.
+//! The keys of RabbitMQ's deduplication plugin.
 
 use isthmus_model::Value;
 

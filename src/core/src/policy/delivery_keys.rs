@@ -1,4 +1,4 @@
-//! The keys for how ActiveMQ delivers from a destination. They need data format 5.
+//! The keys for how ActiveMQ delivers from a destination.
 
 use isthmus_model::Value;
 use isthmus_model::jms::ConsumerPolicy;

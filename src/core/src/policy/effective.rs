@@ -21,7 +21,7 @@ use isthmus_model::internal::Internal;
 use isthmus_model::jms::is_pattern;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Behaviour, Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value, attributes,
+    Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value, attributes,
 };
 use isthmus_pattern::Pattern;
 
@@ -61,10 +61,6 @@ pub struct Effective {
     pub policy: Option<Arc<NamedPolicy>>,
     /// Its operator policy.
     pub operator: Option<Arc<NamedPolicy>>,
-    /// Whether [`Behaviour::StreamPolicyRetention`] is enabled.
-    overrides_streams: bool,
-    /// Whether [`Behaviour::PolicyTtlBacklog`] is enabled.
-    pub(crate) spares_backlog: bool,
     /// The queue holds messages in transit, and the operator policy is a catch-all: that may limit
     /// its size, but not discard messages.
     pub operator_keeps_messages: bool,
@@ -72,13 +68,8 @@ pub struct Effective {
 
 impl Effective {
     /// None at all.
-    pub const NONE: Effective = Effective {
-        policy: None,
-        operator: None,
-        overrides_streams: false,
-        spares_backlog: false,
-        operator_keeps_messages: false,
-    };
+    pub const NONE: Effective =
+        Effective { policy: None, operator: None, operator_keeps_messages: false };
 
     /// Whether there is one.
     pub fn are_any(&self) -> bool {
@@ -156,8 +147,7 @@ impl Effective {
         let limits = self.definitions().fold(set, |options, d| {
             options.least(StreamOptions { bytes_max: d.bytes_max, ..d.stream })
         });
-        let own = set.or(StreamOptions::of(&def.arguments));
-        if self.overrides_streams { limits.or(own) } else { limits.least(own) }
+        limits.or(StreamOptions::of(&def.arguments))
     }
 
     /// What its policy says about deduplication.
@@ -274,17 +264,6 @@ fn merged_overflow(def: &QueueDef, by_policy: Option<Overflow>) -> Overflow {
     }
 }
 
-/// The behaviour flags that change what policies do.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Flags {
-    overrides_streams: bool,
-    binds_wildcards: bool,
-    limits_buffers: bool,
-    guesses_buffers: bool,
-    checks_types: bool,
-    spares_backlog: bool,
-}
-
 /// What one policy lets a wildcard queue collect.
 pub(crate) struct VirtualTopics<'a> {
     /// The part of the queue's name that selects the topics.
@@ -303,7 +282,6 @@ pub struct Policies {
     topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
     have_forwarded: bool,
     have_selected: bool,
-    flags: Flags,
     pub(crate) mesh: MeshScopes,
     pub(crate) topic_moves: HashMap<Arc<str>, TopicMoves>,
 }
@@ -318,26 +296,7 @@ impl Policies {
                 policies.set(key, Some(value));
             }
         }
-        policies.follow_flags(settings);
         policies
-    }
-
-    /// Reads the behaviour flags. Returns the virtual hosts whose policies must be applied again.
-    pub(crate) fn follow_flags(&mut self, settings: &Settings) -> Vec<Arc<str>> {
-        let flags = Flags {
-            overrides_streams: settings.is_enabled(Behaviour::StreamPolicyRetention),
-            binds_wildcards: settings.is_enabled(Behaviour::VirtualTopicWildcards),
-            checks_types: settings.is_enabled(Behaviour::PolicyQueueTypes),
-            spares_backlog: settings.is_enabled(Behaviour::PolicyTtlBacklog),
-            guesses_buffers: !settings.is_enabled(Behaviour::BridgeBufferMarks),
-            limits_buffers: !settings.is_enabled(Behaviour::LinkBufferPolicies),
-        };
-        if std::mem::replace(&mut self.flags, flags) == flags {
-            return Vec::new();
-        }
-        let mut vhosts: Vec<_> = self.vhosts.keys().cloned().collect();
-        vhosts.sort_unstable();
-        vhosts
     }
 
     /// For a queue with a wildcard in its name: the virtual topics that each policy lets it collect.
@@ -346,9 +305,8 @@ impl Policies {
         vhost: &str,
         def: &'a QueueDef,
     ) -> Vec<VirtualTopics<'a>> {
-        let lists = self.vhosts.get(vhost).filter(|_| {
-            self.flags.binds_wildcards && is_pattern(&def.name) && Internal::of(def).is_none()
-        });
+        let lists =
+            self.vhosts.get(vhost).filter(|_| is_pattern(&def.name) && Internal::of(def).is_none());
         let policies = lists.map_or(&[][..], |[policies, _]| policies);
         let topic_of =
             |policy: &Policy| policy.definition.virtual_topic_prefix.as_ref()?.topic_of(&def.name);
@@ -369,7 +327,7 @@ impl Policies {
     /// An empty set that exempts the same queues.
     #[must_use]
     pub fn emptied(&self) -> Policies {
-        Policies { mesh: self.mesh.clone(), flags: self.flags, ..Policies::default() }
+        Policies { mesh: self.mesh.clone(), ..Policies::default() }
     }
 
     /// Whether the virtual host has none.
@@ -457,8 +415,6 @@ impl Policies {
         Effective {
             policy: first(policies),
             operator: first(operator),
-            overrides_streams: self.flags.overrides_streams,
-            spares_backlog: self.flags.spares_backlog,
             operator_keeps_messages: false,
         }
     }
@@ -471,23 +427,16 @@ impl Policies {
 
     /// What applies to a queue.
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
-        let class =
-            if self.flags.guesses_buffers { Internal::guess(def) } else { Internal::of(def) };
+        let class = Internal::of(def);
         let mut effective = self.first(vhost, |policy| {
             policy.matches_queue(def)
-                && !(self.flags.checks_types && policy.skipped_types.include(def, class))
-                && !policy.skips_queue(
-                    def,
-                    class,
-                    self.mesh.has_buffer(vhost, &def.name),
-                    self.flags.limits_buffers,
-                )
+                && !policy.skipped_types.include(def, class)
+                && !policy.skips_queue(def, class, self.mesh.has_buffer(vhost, &def.name))
         });
-        effective.operator_keeps_messages = !self.flags.limits_buffers
-            && effective
-                .operator
-                .as_ref()
-                .is_some_and(|named| named.policy.catches_buffer(def, class));
+        effective.operator_keeps_messages = effective
+            .operator
+            .as_ref()
+            .is_some_and(|named| named.policy.catches_buffer(def, class));
         effective
     }
 

@@ -24,16 +24,14 @@ impl Policy {
         def: &QueueDef,
         class: Option<Internal>,
         is_mesh_buffer: bool,
-        limits_buffers: bool,
     ) -> bool {
-        let always_applies = self.is_of_operator || limits_buffers;
         is_service_queue(&def.name)
             || is_direct_reply(&def.name)
-            || (is_mesh_buffer || !always_applies) && self.catches_buffer(def, class)
+            || (is_mesh_buffer || !self.is_of_operator) && self.catches_buffer(def, class)
     }
 
     /// Whether a queue that it matches holds messages in transit, and its pattern does not name it.
-    pub(super) fn catches_buffer(&self, def: &QueueDef, class: Option<Internal>) -> bool {
+    pub fn catches_buffer(&self, def: &QueueDef, class: Option<Internal>) -> bool {
         let is_buffer = match class {
             Some(Internal::Bridge | Internal::DeadLetters) => true,
             // A reply proxy has the name and the policies of the queue that it stands for.

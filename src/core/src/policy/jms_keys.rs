@@ -1,4 +1,4 @@
-//! The keys for what `activemq.xml` and `broker.xml` configure. They need data format 4.
+//! The keys for what `activemq.xml` and `broker.xml` configure.
 
 use isthmus_model::Value;
 

@@ -95,8 +95,7 @@ impl Policy {
         needs
     }
 
-    /// [`Policy::needs`], and what [`Behaviour::PolicyPermissions`](isthmus_model::Behaviour) adds
-    /// for authors who are not administrators.
+    /// [`Policy::needs`], and what authors who are not administrators need in addition.
     pub fn policymaker_needs(&self) -> Vec<Need> {
         let (definition, mut needs) = (&self.definition, self.needs());
         let matched = self.pattern.names();

@@ -28,9 +28,8 @@ pub use self::write::SegmentPlan;
 pub const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
 
 /// The limit of a delivery stream's direct puts, given the `configured` one.
-pub fn firehose_backlog_limit(configured: Option<u64>, settings: &crate::Settings) -> Option<u64> {
-    let is_limited = settings.is_enabled(isthmus_model::Behaviour::PipelineDefaults);
-    configured.or(is_limited.then_some(1 << 30))
+pub fn firehose_backlog_limit(configured: Option<u64>, _: &crate::Settings) -> Option<u64> {
+    configured.or(Some(1 << 30))
 }
 
 /// Numbers by name. A copy costs nothing.
@@ -126,10 +125,10 @@ pub enum StreamChange {
     },
     /// The next segment, in a checkpoint.
     Segment(Segment),
-    /// All timelines, in a checkpoint of format 5.
+    /// All timelines, in a checkpoint.
     Timelines(Timelines),
     /// The timestamps of moved messages that the same entry appends from this sequence on, as counts
-    /// and milliseconds of log time. From format 5 on.
+    /// and milliseconds of log time.
     Times(Sequence, Vec<(u32, u64)>),
 }
 

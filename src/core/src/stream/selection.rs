@@ -52,7 +52,6 @@ pub(crate) struct Selection {
     pub(crate) matches_unfiltered: bool,
     /// A selector or an AMQP 1.0 filter.
     pub(crate) filter: Option<SharedFilter>,
-    pub(crate) typed_selectors: bool,
     pub(crate) calendar: Arc<Calendar>,
     pub(crate) encodings: Encodings,
 }
@@ -93,8 +92,8 @@ impl Selection {
                 delivery_count: 0,
                 annotations: run.annotations.as_deref(),
                 context: FilterContext {
-                    typed_selectors: self.typed_selectors,
                     arrived_at: self.calendar.to_unix(run.enqueued_at),
+                    ..FilterContext::default()
                 },
             })
         };

@@ -149,12 +149,6 @@ impl Pattern {
         matches!(self.engine, Engine::Backtracking(_))
     }
 
-    /// Whether `pattern` is one without look-around, back-references and the like. Far cheaper than to
-    /// compile it.
-    pub fn is_plain(pattern: &str) -> bool {
-        regex_syntax::parse(pattern).is_ok()
-    }
-
     /// The pattern as it was written.
     pub fn as_str(&self) -> &str {
         match (&self.original, &self.engine) {
@@ -162,11 +156,6 @@ impl Pattern {
             (None, Engine::Linear(regex)) => regex.as_str(),
             (None, Engine::Backtracking(backtracking)) => backtracking.regex.as_str(),
         }
-    }
-
-    /// Whether it has PCRE syntax that releases before data format 6 refuse.
-    pub fn is_translated(&self) -> bool {
-        self.original.is_some()
     }
 
     /// Whether `name` matches.
@@ -257,7 +246,7 @@ mod tests {
         for pattern in [r"^[\w-.]+$", r"^(?!amq)[\pL-.]+$", r"^[\p{Ll}-.]+$"] {
             check(pattern, &["a", "-", "a.b"], &["/", ",", "["]);
             let compiled = Pattern::new(pattern).expect("a pattern");
-            assert_eq!((compiled.as_str(), compiled.is_translated()), (pattern, true));
+            assert_eq!(compiled.as_str(), pattern);
         }
         check(r"^[\w-.-0]+$", &["a-./0"], &[","]);
         check(r"^[^]\d-z]$", &["a"], &["]", "1", "-", "z"]);
@@ -302,15 +291,6 @@ mod tests {
         for pattern in ["", "^(a|b-|orders\\.)", "^(?!a)", "[a-z]{3}", &long, "ä.*", "\\pL+"] {
             assert_eq!(Pattern::check(pattern), Ok(()), "{pattern}");
             assert!(Pattern::new(pattern).is_ok(), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn plain_patterns_do_not_backtrack() {
-        for pattern in ["", "^a|b$", "\\pL{3}", "^(?!a)", "^(a)\\1$", "(?<=a)b", "^(?>a+)b", "x{y}"]
-        {
-            let backtracks = Pattern::new(pattern).map(|pattern| pattern.backtracks());
-            assert_eq!(Pattern::is_plain(pattern), backtracks == Ok(false), "{pattern}");
         }
     }
 

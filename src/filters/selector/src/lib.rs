@@ -19,8 +19,8 @@
 //!
 //! Beyond the specification, names may be in double quotes (`"content-type" = 'a/b'`), and
 //! ActiveMQ's extensions are understood: comments, `%`, functions, prefixes and more identifiers.
-//! With the behaviour flag `typed-selectors`, operators also follow ActiveMQ where it departs from
-//! SQL. `docs/reference/filters.md` has the rules.
+//! Operators also follow ActiveMQ where it departs from SQL, unless the selector is
+//! [untyped](Selector::untyped). `docs/reference/filters.md` has the rules.
 
 mod compiled;
 mod eval;
@@ -72,8 +72,6 @@ pub struct Selector {
     is_untyped: bool,
     /// Whether it depends on when a message arrived.
     reads_time: bool,
-    /// Whether it has syntax that JMS does not define.
-    is_extended: bool,
 }
 
 /// Why a selector was refused.

@@ -74,10 +74,6 @@ impl BindingFilter for Selector {
     fn reads_arrival_time(&self) -> bool {
         self.reads_time
     }
-
-    fn needs_format_4(&self) -> bool {
-        self.is_extended
-    }
 }
 
 impl Selector {
@@ -120,7 +116,7 @@ struct Message<'a> {
     by_name: Option<HashMap<&'a str, &'a Header>>,
     redelivered: bool,
     stored: Option<Stored<'a>>,
-    /// Whether the behaviour flag `typed-selectors` applies.
+    /// Whether ActiveMQ's comparisons apply, instead of STOMP's.
     is_typed: bool,
     /// Whether a string header compares as the number or boolean that it looks like.
     converts_headers: bool,
@@ -139,7 +135,7 @@ impl<'a> Message<'a> {
         // Of several with one name the first counts.
         let by_name = (headers.len() > SCANNED_MAX)
             .then(|| headers.iter().rev().map(|(name, value)| (name.as_str(), value)).collect());
-        let typed = stored.filter(|s| s.candidate.context.typed_selectors && !selector.is_untyped);
+        let typed = stored.filter(|_| !selector.is_untyped);
         let has_types = typed.is_some_and(|s| s.candidate.batch.encoding.has_typed_headers());
         Message {
             properties,
@@ -186,7 +182,7 @@ impl<'a> Message<'a> {
             }),
             "JMSXProducerTXID" if self.is_typed => self.identifier(name),
             _ if self.is_typed => self.identifier(name).or_else(|| self.header(name)),
-            // Earlier releases read these names as headers.
+            // STOMP senders set these names as ordinary headers.
             _ => self.header(name).or_else(|| self.identifier(name)),
         }
     }

@@ -105,13 +105,13 @@ impl Expr {
 
 /// Parses a selector.
 pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
-    let Tokens { all, converts_strings, is_extended } = tokens(text)?;
+    let Tokens { all, converts_strings } = tokens(text)?;
     let is_time = |(token, _): &Placed| matches!(token, Token::Name(n) if TIMES.contains(&&**n));
     let reads_time = all.iter().any(is_time);
     let converts_literals = converts_strings == Some(true);
-    let mut parser = Parser { converts_literals, is_extended, ..Parser::new(text, all) };
+    let mut parser = Parser { converts_literals, ..Parser::new(text, all) };
     let expr = parser.condition()?;
-    let Parser { operands, passes, regexes, is_extended, .. } = parser;
+    let Parser { operands, passes, regexes, .. } = parser;
     Ok(Selector {
         text: text.into(),
         expr,
@@ -121,7 +121,6 @@ pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
         converts_strings,
         is_untyped: false,
         reads_time,
-        is_extended,
     })
 }
 
@@ -141,8 +140,6 @@ struct Parser<'a> {
     regexes: usize,
     /// Whether string literals compare as the numbers or booleans that they look like.
     converts_literals: bool,
-    /// Whether it has met syntax that JMS does not define.
-    is_extended: bool,
     /// Whether it is an SQL filter, whose types are only checked against each message.
     is_sql: bool,
 }
@@ -327,11 +324,6 @@ impl<'a> Parser<'a> {
             self.want(&left, at, Kind::Number, expected)?;
             self.want(&right, right_at, Kind::Number, expected)?;
         }
-        // Earlier releases took every sum for a number.
-        let is_sum_and_text = |a: &Expr, b: &Expr| {
-            matches!(a, Expr::Arithmetic(..)) && b.kind() != Kind::Number && b.kind() != Kind::Any
-        };
-        self.is_extended |= is_sum_and_text(&left, &right) || is_sum_and_text(&right, &left);
         match left.kind() {
             Kind::Any => {}
             kind => self.want(&right, right_at, kind, "a value of the same type as on the left")?,
@@ -364,7 +356,6 @@ impl<'a> Parser<'a> {
             let expected = format!("the name of a header before {operator}");
             return Err(syntax(self.text, place, "a value", &expected));
         }
-        self.is_extended |= !matches!(expr, Expr::Name(_));
         Ok(Box::new(expr))
     }
 
@@ -464,8 +455,6 @@ impl<'a> Parser<'a> {
             if !may_join || next.kind() != Kind::Text {
                 self.want(&next, at, Kind::Number, expected)?;
             }
-            self.is_extended |= operator == Operator::Remainder
-                || may_join && [first_kind, next.kind()].contains(&Kind::Text);
             rest.push((operator, next));
         }
         if rest.is_empty() { Ok(first) } else { Ok(Expr::Arithmetic(Box::new(first), rest)) }

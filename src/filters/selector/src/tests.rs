@@ -192,9 +192,7 @@ fn extensions_of_activemq() {
         "convert_string_expressions:hyphenated_props:n = '7'",
     ] {
         assert!(matches(text), "{text}");
-        assert!(Selector::parse(text).unwrap().is_extended || text.contains("--1"), "{text}");
     }
-    assert!(!Selector::parse("n + x - 1 > 2 AND kind LIKE '--%'").unwrap().is_extended);
 }
 
 #[test]

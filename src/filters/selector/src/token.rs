@@ -45,8 +45,6 @@ pub(crate) struct Tokens {
     pub(crate) all: Vec<Placed>,
     /// What the prefix `convert_string_expressions:`, or its negation, asks for.
     pub(crate) converts_strings: Option<bool>,
-    /// Whether it has prefixes or comments.
-    pub(crate) is_extended: bool,
 }
 
 /// Splits `text`.
@@ -62,17 +60,17 @@ pub(crate) fn tokens(text: &str) -> Result<Tokens, SelectorError> {
         }
         rest = after;
     }
-    let (mut all, mut is_extended) = (Vec::new(), rest.len() < text.len());
+    let mut all = Vec::new();
     loop {
         rest = rest.trim_ascii_start();
         let at = text.len() - rest.len();
         if let Some(after) = after_comment(text, at)? {
-            (rest, is_extended) = (after, true);
+            rest = after;
             continue;
         }
         if rest.is_empty() {
             all.push((Token::End, at));
-            return Ok(Tokens { all, converts_strings, is_extended });
+            return Ok(Tokens { all, converts_strings });
         }
         let token = token(&mut rest, has_hyphens).map_err(|_| unknown(text, at))?;
         // `7x` is neither a number nor a name.

@@ -43,7 +43,6 @@ pub(super) const ROW: Protocol = Protocol {
                 name_secret: client.name_secret,
                 has_certificate: client.has_certificate,
                 handshake_timeout: client.handshake_timeout,
-                stream_options: client.stream_names,
                 unix_ms_at_zero: client.unix_ms_at_zero,
                 ..shared.clone()
             };

@@ -57,7 +57,6 @@ pub(super) fn for_client(shared: &SessionConfig, client: &NewClient<'_>) -> Sess
         has_certificate: client.has_certificate,
         allows_anonymous: client.allows_anonymous,
         connect_timeout: client.handshake_timeout,
-        stream_options: client.stream_names,
         unix_ms_at_zero: client.unix_ms_at_zero,
         ..shared.clone()
     }

@@ -8,10 +8,10 @@ use isthmus_model::{
     TransactionId,
 };
 
+use crate::Ledger;
 use crate::clients::ClientKey;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::clients::{CloseOptions, check_sizes};
-use crate::{FORMAT_6, Ledger};
 
 impl Dispatcher {
     /// Opens the persistent session of a client.
@@ -58,8 +58,7 @@ impl Dispatcher {
         // It may have expired without its timer having run yet.
         self.client_manager().check_client(&key);
         let key = match &open.if_open {
-            // An older leader would not find a scoped session.
-            IfOpen::TakeOverInTemplate(template) if ledger.format() >= FORMAT_6 => {
+            IfOpen::TakeOverInTemplate(template) => {
                 self.client_manager().session_of_device(key, &user, template)
             }
             _ => key,

@@ -1,15 +1,14 @@
 //! Commands that attach and detach consumers.
 
-use isthmus_model::{Attach, Behaviour, CommandError, ConsumerId, Reply, SessionId, Token, stream};
+use isthmus_model::{Attach, CommandError, ConsumerId, Reply, SessionId, Token, stream};
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::is_search;
 
 /// Refuses a consumer of an ordinary queue that expects a stream: it would remove what it replays.
-fn check_not_for_stream(ledger: &Ledger, attach: &Attach) -> Result<(), CommandError> {
-    let mut given = stream::CONSUMER_ARGUMENTS.iter().filter(|n| attach.arguments.get(n).is_some());
-    match given.next().filter(|_| ledger.settings().is_enabled(Behaviour::StreamArguments)) {
+fn check_not_for_stream(attach: &Attach) -> Result<(), CommandError> {
+    match stream::CONSUMER_ARGUMENTS.iter().find(|name| attach.arguments.get(name).is_some()) {
         None => Ok(()),
         Some(name) => Err(CommandError::Precondition(format!(
             "invalid arg '{name}' for queue '{}': it is not a stream",
@@ -29,7 +28,7 @@ impl Dispatcher {
             if self.queues.is_stream(queue) {
                 return self.stream_manager().attach(ledger, id, queue, attach);
             }
-            check_not_for_stream(ledger, attach)?;
+            check_not_for_stream(attach)?;
             let reclaims = attach.exclusive && self.clients.holds(&self.sessions, id, queue);
             let key = self.consumer_manager().add_consumer(id, queue, attach, reclaims)?;
             let consumed = self.queues.get(queue).filter(|_| !attach.look);

@@ -16,7 +16,7 @@ use isthmus_model::advisory;
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{
     Batch, Command, CommandError, ManageOp, Publish, Reply, SessionId, Token, TopologyChange,
-    TransactOp, TransactionId, Will,
+    TransactOp, TransactionId,
 };
 
 use super::Dispatcher;
@@ -24,7 +24,7 @@ use super::clients::CloseOptions;
 use super::ingress::{PublishProgress, RecallProgress};
 use super::routing::Arrival;
 use super::sessions::{Request, ResumeOn, Session};
-use super::turn::{Effect, check_encoding, storable};
+use super::turn::Effect;
 use crate::Ledger;
 use crate::clients::ClientKey;
 
@@ -166,7 +166,7 @@ impl Dispatcher {
             }
             Request::Recall(recall) => self.ingress().continue_recall(ledger, id, recall),
             Request::Purge(purge) => self.deliverer().continue_purge(ledger, id, purge),
-            Request::DeleteVhost(deletion) => self.continue_vhost_deletion(ledger, id, deletion),
+            Request::DeleteVhost(deletion) => self.continue_vhost_deletion(id, deletion),
             Request::FindQueues(search) => self.declarations().continue_search(id, search),
             Request::Leave(departure) => self.continue_departure(ledger, id, departure),
         }
@@ -187,7 +187,7 @@ impl Dispatcher {
     }
 
     fn execute_now(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
-        let refusal = self.catalog.refuse_access(&self.sessions, ledger, id, &command);
+        let refusal = self.catalog.refuse_access(&self.sessions, id, &command);
         if let Some((token, error)) = refusal.or_else(|| self.refuse_on_stream(id, &command)) {
             return self.sessions.answer(&mut self.turn, id, token, Err(error));
         }
@@ -213,7 +213,7 @@ impl Dispatcher {
                 self.refuse_now(id, token, CommandError::NotImplemented(text), None);
             }
             Command::Publish(Publish { token, batch, transaction, independent: _ }) => {
-                self.publish(ledger, id, token, storable(ledger, batch), transaction);
+                self.publish(ledger, id, token, batch, transaction);
             }
             Command::Settle { token, settlements, transaction: None } => {
                 self.deliverer().settle(ledger, id, token, settlements);
@@ -255,11 +255,7 @@ impl Dispatcher {
             Command::Recall(recall) => {
                 self.ingress().continue_recall(ledger, id, Box::new(RecallProgress::new(&recall)));
             }
-            Command::OpenSession(mut open) => {
-                open.will = open.will.map(|will| {
-                    let batch = storable(ledger, will.batch);
-                    Will { batch, ..will }
-                });
+            Command::OpenSession(open) => {
                 self.open_client(ledger, id, &open);
                 self.note_client(id);
             }
@@ -302,7 +298,7 @@ impl Dispatcher {
             ManageOp::Purge { queue } => self.deliverer().purge(ledger, id, token, &queue, false),
             ManageOp::PurgeAll { queue } => self.deliverer().purge(ledger, id, token, &queue, true),
             ManageOp::UseTrash { record } => {
-                let result = self.declarations().use_trash(ledger, id, record);
+                let result = self.declarations().use_trash(id, record);
                 self.sessions.answer(&mut self.turn, id, token, result);
             }
             ManageOp::Transfer(transfer) => self.deliverer().transfer(ledger, id, token, transfer),
@@ -343,10 +339,6 @@ impl Dispatcher {
         batch: Arc<Batch>,
         transaction: Option<TransactionId>,
     ) {
-        let checked = check_encoding(ledger, &batch);
-        if let Err(error) = checked.and_then(|()| self.ingress().check_schedules(ledger, &batch)) {
-            return self.refuse_now(session, token, error, transaction);
-        }
         if let Some(transaction) = transaction {
             let result = self.add_to_transaction(session, transaction, token, batch);
             return self.sessions.answer(&mut self.turn, session, token, result);

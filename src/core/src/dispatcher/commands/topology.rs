@@ -53,7 +53,7 @@ impl Dispatcher {
         let by_name = binds_by_name(&change);
         let result = match self.sessions.vhost_of(id) {
             Ok(vhost) => {
-                if self.declarations().unbind_some(ledger, id, &vhost, &change) {
+                if self.declarations().unbind_some(id, &vhost, &change) {
                     self.catalog.end_change(&mut self.turn, facts);
                     let rest = Request::Command(Command::Topology { token, change });
                     return self.sessions.suspend(id, rest, ResumeOn::NextTurn);
@@ -88,12 +88,11 @@ impl Dispatcher {
     ) -> Result<Reply, CommandError> {
         match change {
             TopologyChange::DeclareExchange(def) => {
-                crate::dispatcher::turn::check_exchange(ledger, &def)?;
-                self.declarations().ensure_event_exchange(ledger, vhost, &def.name)?;
+                self.declarations().ensure_event_exchange(vhost, &def.name)?;
                 self.declarations().declare_exchange(vhost, def)
             }
             TopologyChange::LookUpExchange { name } => {
-                self.declarations().ensure_event_exchange(ledger, vhost, &name)?;
+                self.declarations().ensure_event_exchange(vhost, &name)?;
                 self.catalog.topology().exchange(vhost, &name)?;
                 Ok(Reply::Ok)
             }
@@ -117,7 +116,7 @@ impl Dispatcher {
             }
             TopologyChange::SetQueueAttributes { name, attributes } => {
                 let before = self.catalog.queue_definition(&self.queues, vhost, &name);
-                let reply = self.change_attributes(ledger, id, &name, attributes)?;
+                let reply = self.change_attributes(id, &name, attributes)?;
                 let after = self.catalog.queue_definition(&self.queues, vhost, &name);
                 self.catalog.report_attributes(&mut self.turn, id, before, after);
                 Ok(reply)
@@ -181,7 +180,7 @@ impl Dispatcher {
             }
             TopologyChange::Bind(def) => {
                 self.client_manager().check_subscription(id, vhost, &def)?;
-                self.declarations().add_binding(ledger, id, vhost, def)
+                self.declarations().add_binding(id, vhost, def)
             }
             TopologyChange::Unbind(def) => self.declarations().remove_binding(id, vhost, def),
         }
@@ -190,14 +189,12 @@ impl Dispatcher {
     /// Changes the attributes of a queue.
     fn change_attributes(
         &mut self,
-        ledger: &Ledger,
         session: SessionId,
         name: &str,
         changes: Table,
     ) -> Result<Reply, CommandError> {
-        check_attributes(ledger, &changes)?;
+        check_attributes(&changes)?;
         let (id, _) = self.catalog.usable_queue(&self.sessions, session, name)?;
-        // No change is no fact: older members could not read it, and were not asked about.
         let queue = self.queues.get(id).filter(|_| !changes.is_empty());
         let Some(queue) = queue else { return Ok(Reply::Ok) };
         self.stats.note_defined(queue);

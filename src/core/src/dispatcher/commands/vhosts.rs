@@ -10,7 +10,7 @@ use isthmus_model::{
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::sessions::{Request, ResumeOn};
-use crate::dispatcher::topology::{Definition, DefinitionChange, may_be_sliced};
+use crate::dispatcher::topology::{Definition, DefinitionChange};
 
 /// A virtual host that is being deleted.
 #[derive(Debug)]
@@ -47,18 +47,16 @@ impl Dispatcher {
             queues.extend(self.queues.ids());
         }
         let deletion = Box::new(VhostDeletion { token, name, queues, users });
-        self.continue_vhost_deletion(ledger, session, deletion);
+        self.continue_vhost_deletion(session, deletion);
     }
 
     /// Deletes as many queues of a virtual host as one turn may, and at last the virtual host.
     pub(super) fn continue_vhost_deletion(
         &mut self,
-        ledger: &Ledger,
         session: SessionId,
         mut deletion: Box<VhostDeletion>,
     ) {
-        let all_at_once =
-            !may_be_sliced(ledger) || self.sessions.get(session).is_none_or(|s| s.closing);
+        let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
         while let Some(id) = deletion.queues.pop() {
             if self.queues.get(id).is_some_and(|queue| queue.vhost == deletion.name) {
                 if !all_at_once && self.topology_editor().begin_deletion(id) {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use isthmus_model::advisory::is_subscription;
 use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
-    Attach, AttachMode, Behaviour, CommandError, DetachReason, Event, QueueId, Sequence, SessionId,
-    Value, jms,
+    Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
 };
 
 use super::consumer::Consumer;
@@ -57,9 +56,7 @@ impl ConsumerManager<'_> {
         }
         // RabbitMQ's quorum queues ignore the flag. Other protocols need it for subscriptions.
         let is_exclusive = attach.exclusive
-            && !(self.turn.is_enabled(Behaviour::RabbitmqSemantics)
-                && is_quorum(&queue.def)
-                && self.stats.traffic.is_amqp091(session.protocol));
+            && !(is_quorum(&queue.def) && self.stats.traffic.is_amqp091(session.protocol));
         let one_at_a_time = queue.options().single_active_consumer;
         let taken =
             queue.is_exclusive || (is_exclusive && (one_at_a_time || !queue.consumers.is_empty()));
@@ -157,8 +154,7 @@ impl ConsumerManager<'_> {
 
     /// As in RabbitMQ 4, a quorum queue's active consumer gives way to one of a higher `priority`.
     fn preempt(&mut self, id: QueueId, priority: i64) {
-        let applies = self.turn.is_enabled(Behaviour::ClientDefaults);
-        let Some(queue) = self.queues.get_mut(id).filter(|it| applies && is_quorum(&it.def)) else {
+        let Some(queue) = self.queues.get_mut(id).filter(|it| is_quorum(&it.def)) else {
             return;
         };
         let Some(key) = queue.active_consumer() else { return };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, FAILURE_CAUSE, ORIGINAL_EXPIRATION};
 use isthmus_model::{
-    Annotations, Behaviour, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
+    Annotations, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
 };
 
 use super::{Cause, DeadLetters};
@@ -19,17 +19,12 @@ impl DeadLetters<'_> {
     /// Whether any message that leaves `queue` for this cause can go to the fallback.
     pub(super) fn has_fallback(&self, queue: &Queue, cause: Cause) -> bool {
         let applies = match cause {
-            // A configured exchange means that poison messages should be kept, on an upgraded
-            // broker too.
-            Cause::Poison => {
-                queue.has_jms_dead_letters(self.turn) || queue.has_dead_letter_target()
-            }
             Cause::Plain(DeathReason::DeliveryLimit) => queue.retries_poison(),
             Cause::Plain(DeathReason::Expired) if queue.discards_expired() => false,
-            Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => {
-                self.turn.is_enabled(Behaviour::JmsDeadLetters)
-            }
-            Cause::SlowSubscriber => true,
+            Cause::Plain(DeathReason::Expired)
+            | Cause::FullWhenDue
+            | Cause::Poison
+            | Cause::SlowSubscriber => true,
             Cause::Plain(_) | Cause::FullForLink => false,
         };
         let name = &*queue.def.name;
@@ -89,7 +84,7 @@ impl DeadLetters<'_> {
             && annotations.headers.get(FAILURE_CAUSE).is_some()
             && annotations.headers.get(ORIGINAL_EXPIRATION).is_none();
         let ms = (expires_at != Time::NEVER).then(|| expires_at.as_millis());
-        if let Some(ms) = ms.or(needs_zero.then_some(0)).filter(|_| self.turn.logs_attributes()) {
+        if let Some(ms) = ms.or(needs_zero.then_some(0)) {
             let ms = Value::Int(ms.cast_signed());
             annotations.headers.merge(&Table(vec![(ORIGINAL_EXPIRATION.to_owned(), ms)]));
         }

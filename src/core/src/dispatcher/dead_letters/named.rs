@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
-use isthmus_model::{Annotations, Behaviour, DeathReason, Lifetime, QueueId, RecordFlags};
+use isthmus_model::{Annotations, DeathReason, Lifetime, QueueId, RecordFlags};
 
 use super::deaths::is_cycle;
 use super::{Cause, DeadLetters};
 use crate::MessageRun;
 use crate::dispatcher::queues::Queue;
-use crate::dispatcher::turn::Turn;
 use crate::policy::{Definition, Effective, NameTemplate, is_valid_target};
 
 impl Queue {
@@ -37,15 +36,6 @@ impl Queue {
     /// Whether poison messages are retried before they are dead-lettered.
     pub(crate) fn retries_poison(&self) -> bool {
         self.rare().and_then(|rare| rare.retry).is_some_and(|retry| retry.poison)
-    }
-
-    /// Whether the core handles its poison messages. A policy asks for that on upgraded brokers too.
-    pub(crate) fn has_jms_dead_letters(&self, turn: &Turn) -> bool {
-        turn.is_enabled(Behaviour::JmsDeadLetters)
-            || self.retries_poison()
-            || self.dead_letter_policy().is_some_and(|policy| {
-                policy.dead_letter_queue.is_some() || policy.expiry_queue.is_some()
-            })
     }
 
     /// Whether its policy discards expired messages.

@@ -17,7 +17,7 @@ impl Deliverer<'_> {
         mut deliveries: Vec<Settlement>,
         headers: Table,
     ) {
-        if !self.turn.logs_attributes() || bytes_within_limits(&headers).is_none() {
+        if bytes_within_limits(&headers).is_none() {
             return;
         }
         if let Some(when) = self.annotate_some(ledger, &mut deliveries, &headers) {

@@ -8,7 +8,7 @@
 
 use std::cell::OnceCell;
 
-use isthmus_model::{AttachMode, Behaviour, DeathReason, QueueId};
+use isthmus_model::{AttachMode, DeathReason, QueueId};
 
 use super::Deliverer;
 use super::deliver::fair_turn;
@@ -221,7 +221,6 @@ impl Deliverer<'_> {
         };
         let scan = Scan {
             new_groups_max: &new_groups_max,
-            typed_selectors: self.turn.is_enabled(Behaviour::TypedSelectors),
             filter: consumer.filter.as_ref(),
             declined: consumer.declined.as_deref(),
             groups: owners.map(|owners| (owners, consumer.number, self.turn.options.encodings)),

@@ -18,7 +18,7 @@ impl Deliverer<'_> {
         failure: Failure,
     ) {
         // A client would refuse a duplicate again and again.
-        let retry = self.retry_of(ledger, id);
+        let retry = self.retry_of(id);
         match retry.filter(|retry| retry.poison && failure != Failure::Duplicate) {
             Some(retry) => self.requeue_within_limit(ledger, id, first, len, Some(retry), true),
             None => self.dead_letters().discard_range(ledger, id, first, len, Cause::Poison),
@@ -26,8 +26,8 @@ impl Deliverer<'_> {
     }
 
     /// Whether a queue leaves it to JMS clients to decide when processing has failed.
-    pub(super) fn retries_only_poison(&self, ledger: &Ledger, id: QueueId) -> bool {
-        self.retry_of(ledger, id).is_some_and(|retry| retry.poison && !retry.failed)
+    pub(super) fn retries_only_poison(&self, id: QueueId) -> bool {
+        self.retry_of(id).is_some_and(|retry| retry.poison && !retry.failed)
     }
 
     /// How often the message at `first` has been retried as poison.

@@ -83,9 +83,9 @@ impl Deliverer<'_> {
 
     /// Whether deliveries may be settled before what stays.
     fn may_settle(&self, settlement: &Settlement, staying: &Staying) -> bool {
-        match self.queues.effective_outcome(self.turn, settlement.queue, settlement.outcome) {
+        match self.queues.effective_outcome(settlement.queue, settlement.outcome) {
             Outcome::Accept | Outcome::Delete => true,
-            Outcome::Reject | Outcome::DeadLetter(_) => !self.queues.is_move(self.turn, settlement),
+            Outcome::Reject | Outcome::DeadLetter(_) => !self.queues.is_move(settlement),
             Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => !staying.keeps_returns,
         }
     }

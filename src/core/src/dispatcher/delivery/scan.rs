@@ -46,8 +46,6 @@ pub(super) struct Scan<'c> {
     pub(crate) groups: Option<(&'c Owners, u64, Encodings)>,
     /// How many messages of groups without an owner it may take before another consumer's turn.
     pub(super) new_groups_max: &'c dyn Fn() -> u32,
-    /// See [`FilterContext::typed_selectors`].
-    pub(super) typed_selectors: bool,
     /// Whether the messages may have been delivered before.
     pub(crate) redelivered: bool,
     /// Messages below this sequence may expire; 0 if none may.
@@ -129,8 +127,8 @@ impl Scan<'_> {
             delivery_count: run.delivery_count,
             annotations: run.annotations.as_deref(),
             context: FilterContext {
-                typed_selectors: self.typed_selectors,
                 arrived_at: self.calendar.to_unix(run.enqueued_at),
+                ..FilterContext::default()
             },
         };
         let verdict = if filter.0.wants(&candidate) { Verdict::Take } else { Verdict::Leave };
@@ -191,7 +189,6 @@ mod tests {
             filter: Some(&filter),
             groups: None,
             new_groups_max: &|| 0,
-            typed_selectors: false,
             calendar: &Calendar::default(),
             declined: None,
             redelivered: false,
@@ -216,7 +213,6 @@ mod tests {
             filter: None,
             groups: None,
             new_groups_max: &|| 0,
-            typed_selectors: false,
             calendar: &Calendar::default(),
             declined: None,
             redelivered: false,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use isthmus_model::jms::Failure;
 use isthmus_model::{
-    Behaviour, Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply,
-    Sequence, SessionId, Settlement, Time, Token, Value, attributes,
+    Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply, Sequence,
+    SessionId, Settlement, Time, Token, Value, attributes,
 };
 
 use super::Deliverer;
@@ -13,7 +13,6 @@ use crate::Ledger;
 use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect, Requeue};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
-use crate::dispatcher::turn::check_leases;
 use crate::leases::LeasedRun;
 use crate::policy::{Retry, is_quorum};
 
@@ -73,16 +72,12 @@ impl Deliverer<'_> {
                 let slice = [Settlement { len, ..next }];
                 let when = if self.turn.is_budget_spent() {
                     Some(ResumeOn::NextTurn)
-                } else if !has_left
-                    && !self.turn.may_move()
-                    && self.queues.is_move(self.turn, &next)
-                {
+                } else if !has_left && !self.turn.may_move() && self.queues.is_move(&next) {
                     held.push(next);
                     break;
                 } else {
                     // What needs too many pages at once is settled page by page.
-                    let lacks_pages =
-                        self.queues.need_pages(self.turn, ledger, &slice) == Need::Awaited;
+                    let lacks_pages = self.queues.need_pages(ledger, &slice) == Need::Awaited;
                     lacks_pages.then_some(ResumeOn::PagesLoaded)
                 };
                 if let Some(when) = when {
@@ -179,7 +174,7 @@ impl Deliverer<'_> {
             self.turn.budget.add_steps(1);
             return self.requeue_counted(ledger, id, c.first, c.len.into(), Requeue::InPlace);
         }
-        let outcome = self.queues.effective_outcome(self.turn, id, outcome);
+        let outcome = self.queues.effective_outcome(id, outcome);
         if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
             self.consumer_manager().decline(c);
         }
@@ -211,20 +206,18 @@ impl Deliverer<'_> {
                 let removal = Exit::Discarded(DiscardReason::Deleted).of(id, first, len);
                 self.queues.remove_messages(self.turn, self.stats, removal);
             }
-            Outcome::Nack if self.requeues_at_back(ledger, id) => {
+            Outcome::Nack if self.requeues_at_back(id) => {
                 self.requeue_counted(ledger, id, first, len, Requeue::AtBack);
             }
             Outcome::Requeue | Outcome::Nack => self.requeue_failed(ledger, id, first, len),
-            Outcome::Modify { delivery_failed: true, .. }
-                if self.retries_only_poison(ledger, id) =>
-            {
+            Outcome::Modify { delivery_failed: true, .. } if self.retries_only_poison(id) => {
                 self.requeue_counted(ledger, id, first, len, Requeue::InPlace);
             }
             Outcome::Modify { delivery_failed: true, .. } => {
                 self.requeue_failed(ledger, id, first, len);
             }
             Outcome::Modify { .. } => {
-                let retry = self.retry_of(ledger, id).filter(|retry| retry.returned);
+                let retry = self.retry_of(id).filter(|retry| retry.returned);
                 if let Some(retry) = retry {
                     let lease = retry.lease(self.turn.clock.log, 1);
                     return self.queues.hide(self.turn, id, LeasedRun { first, len, lease });
@@ -246,12 +239,11 @@ impl Deliverer<'_> {
 
     /// Whether nacked messages go to the back, as in RabbitMQ's quorum queues. Without a delivery
     /// limit or a retry delay, a message that always fails would otherwise block the queue.
-    fn requeues_at_back(&self, ledger: &Ledger, id: QueueId) -> bool {
+    fn requeues_at_back(&self, id: QueueId) -> bool {
         let Some(queue) = self.queues.get(id) else { return false };
-        self.turn.is_enabled(Behaviour::RabbitmqSemantics)
-            && is_quorum(&queue.def)
+        is_quorum(&queue.def)
             && queue.options().delivery_limit.is_none()
-            && self.retry_of(ledger, id).is_none_or(|retry| !retry.failed)
+            && self.retry_of(id).is_none_or(|retry| !retry.failed)
             // Groups promise their order.
             && queue.owners().is_none()
             && queue.ready.groups().is_none()
@@ -266,7 +258,7 @@ impl Deliverer<'_> {
         first: Sequence,
         len: u64,
     ) {
-        let retry = self.retry_of(ledger, id).filter(|retry| retry.failed);
+        let retry = self.retry_of(id).filter(|retry| retry.failed);
         self.requeue_within_limit(ledger, id, first, len, retry, false);
     }
 
@@ -364,11 +356,9 @@ impl Deliverer<'_> {
         }
     }
 
-    /// When messages of a queue are tried again that come back. Before every member of the cluster reads
-    /// what that needs, it is at once.
-    pub(super) fn retry_of(&self, ledger: &Ledger, id: QueueId) -> Option<Retry> {
-        let retry = self.queues.get(id)?.rare()?.retry?;
-        check_leases(ledger).is_ok().then_some(retry)
+    /// When messages of a queue are tried again that come back.
+    pub(super) fn retry_of(&self, id: QueueId) -> Option<Retry> {
+        self.queues.get(id)?.rare()?.retry
     }
 
     /// Whether the dead-letter queue for messages over the delivery limit is missing. They then
@@ -411,7 +401,7 @@ impl Deliverer<'_> {
         }
         let is_interrupted = self.sessions.interrupted.contains(&session);
         // ActiveMQ's redelivery plugin limits only poison messages.
-        let is_exempt = self.retries_only_poison(ledger, id);
+        let is_exempt = self.retries_only_poison(id);
         for checkout in &taken {
             if is_interrupted {
                 self.requeue_interrupted(ledger, id, checkout);

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Behaviour, Command, CommandError, IdMap, ManageOp, QueueId, Reply, Sequence,
-    SessionId, Time, Token, Transfer,
+    Annotations, Command, CommandError, IdMap, ManageOp, QueueId, Reply, Sequence, SessionId, Time,
+    Token, Transfer,
 };
 
 use super::Deliverer;
@@ -103,12 +103,10 @@ impl Deliverer<'_> {
         if !transfer.copies {
             self.check_in(from, transfer);
         }
-        // The flag needs format 6, whose log can hold the time.
-        let renews = transfer.redrives && self.turn.is_enabled(Behaviour::AwsSemantics);
         let mut count = 0;
         for (origin, run) in runs {
             let mut annotations = annotations_in(&to_name, &run);
-            if renews {
+            if transfer.redrives {
                 // The message ID is derived from it, so it must change with each redrive.
                 let earliest = Time(annotations.redriven_at.map_or(0, |last| last.0 + 1));
                 annotations.redriven_at = Some(self.turn.unix_time().max(earliest));

@@ -14,7 +14,6 @@ use crate::dedup::{DedupKey, DedupScope};
 use crate::dispatcher::queues::{QueueEffect, delay_lease};
 use crate::dispatcher::routing::{Admission, Admitted, Arrival, Targets, add_placement};
 use crate::dispatcher::stats::Stop;
-use crate::dispatcher::turn::{check_leases, storable};
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger, MessageRun, Placement};
 
@@ -51,7 +50,6 @@ impl Ingress<'_> {
         enqueue: Enqueue,
     ) -> Result<Reply, CommandError> {
         let Enqueue { queue, batch, mut each, .. } = enqueue;
-        check_leases(ledger)?;
         if each.len() != batch.records.len() {
             let text = format!("{} options for {} messages", each.len(), batch.records.len());
             return Err(CommandError::Invalid(text));
@@ -63,7 +61,6 @@ impl Ingress<'_> {
         if let Some(delay_ms) = strict.and_then(|queue| queue.delay_ms()) {
             each.iter_mut().for_each(|options| options.delay_ms = delay_ms);
         }
-        let batch = storable(ledger, batch);
         self.router().check_space(Arrival::DirectSend, &batch)?;
         self.follow_fan_outs(Arrival::DirectSend, id);
         self.stats.counters.published += each.len() as u64;
@@ -140,7 +137,7 @@ impl Ingress<'_> {
             let answer = Answer { until, message_id: identity.message_id, sequence };
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.leased_mut().answers.remember(key, answer);
-                if queue.stores(self.turn, message.flags) {
+                if queue.stores(message.flags) {
                     draft.answers.push((key, answer));
                 }
             }
@@ -150,7 +147,7 @@ impl Ingress<'_> {
 
     /// A new message, with the mark that it was forwarded with.
     fn one_run(&self, batch: &Arc<Batch>, record: u32) -> MessageRun {
-        let annotations = batch.marks.of(record).filter(|_| self.routing.logs_stamps()).cloned();
+        let annotations = batch.marks.of(record).cloned();
         MessageRun { annotations, ..self.turn.new_run(batch, record, 1) }
     }
 

@@ -45,7 +45,7 @@ impl Ingress<'_> {
                 self.enqueue(*id, batch, record, len, routed);
                 return false;
             }
-            is_logged |= queue.stores(self.turn, flags);
+            is_logged |= queue.stores(flags);
             last = Some(*id);
             true
         });

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use isthmus_model::jobs::{CopyKind, JobCopy, JobId};
 use isthmus_model::{
-    Annotations, Batch, BatchBuilder, CommandError, JMS_SUBSCRIPTION_PREFIX, NOT_YET, QueueId,
-    REPLY_QUEUE_PREFIX, RecordFlags, RecordOptions, Schedule, Sequence, Table, Time, Value,
+    Annotations, BatchBuilder, JMS_SUBSCRIPTION_PREFIX, QueueId, REPLY_QUEUE_PREFIX, RecordFlags,
+    RecordOptions, Schedule, Sequence, Table, Time, Value,
 };
 
 use super::Ingress;
 use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::{Origin, headers_of};
-use crate::{FORMAT_4, Ledger, MessageRun};
+use crate::{Ledger, MessageRun};
 
 /// The annotation with the log time of a job's next firing, once it has fired.
 const DUE: &str = "x-job-due";
@@ -39,24 +39,6 @@ pub(super) fn job_id(ledger: &Ledger, queue: QueueId, sequence: Sequence) -> Job
 }
 
 impl Ingress<'_> {
-    /// Refuses schedules that a leader of an older release would fire at the wrong time, or once.
-    pub(crate) fn check_schedules(
-        &self,
-        ledger: &Ledger,
-        batch: &Batch,
-    ) -> Result<(), CommandError> {
-        if ledger.format() >= FORMAT_4 {
-            return Ok(());
-        }
-        let delayed = batch.records.iter().filter(|r| r.flags.has(RecordFlags::DELAYED));
-        let mut headers = delayed.map(|r| headers_of(self.turn.options.encodings, batch, r));
-        if headers.all(|headers| Schedule::of_headers(&headers).plain_delay_ms().is_some()) {
-            return Ok(());
-        }
-        let what = "repeats, cron schedules and delays above 49 days";
-        Err(CommandError::FeatureNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
-    }
-
     /// The schedule of the first message of `job`.
     pub(super) fn schedule_of(&mut self, job: &MessageRun) -> Schedule {
         let record = &job.batch.records[job.record as usize];

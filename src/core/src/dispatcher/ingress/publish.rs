@@ -476,11 +476,10 @@ impl Ingress<'_> {
                     routed.follows_others |=
                         self.routing.note_published(self.turn, self.queues, queues, batch, record);
                 }
-                let forwarded = batch.marks.of(record).filter(|_| self.routing.logs_stamps());
+                let forwarded = batch.marks.of(record);
                 let targets =
                     route.marks.of_each(queues).map(|(id, mark)| (id, mark.or(forwarded).cloned()));
                 if queues.len() > self.turn.options.fan_out_slice as usize
-                    && self.turn.logs_fan_outs()
                     && routed.arrival != Arrival::Promised
                 {
                     self.begin_fan_out((batch, record, len), targets.collect(), routed);
@@ -593,7 +592,7 @@ impl Ingress<'_> {
         let Admitted { queue: id, record, len, delay, .. } = admitted;
         let Some(placement) = self.router().accept(batch, admitted) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
-            let first = self.queues.early_sequence(self.turn, id, len);
+            let first = self.queues.early_sequence(id, len);
             let run = MessageRun { first, annotations, ..self.turn.new_run(batch, record, len) };
             return routed.effects.push(match delay {
                 None => QueueEffect::EnqueueVolatile { queue: id, run },

@@ -199,10 +199,7 @@ impl Ingress<'_> {
         // A message that expires keeps its arrival time, from which the queue's TTL would count too.
         let expires_early =
             message.expires_at() != Time::NEVER && queue.ttl_ms_at(message.since).is_some();
-        message.is_shared()
-            && self.turn.logs_recalls()
-            && queue.stream().is_none()
-            && !expires_early
+        message.is_shared() && queue.stream().is_none() && !expires_early
     }
 }
 

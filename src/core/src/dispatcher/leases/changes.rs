@@ -11,7 +11,6 @@ use super::LeaseManager;
 use super::takes::is_lost;
 use crate::Ledger;
 use crate::dispatcher::queues::{Exit, IN_DOUBT, TIMED_OUT};
-use crate::dispatcher::turn::check_leases;
 use crate::leases::{Lease, LeasedRun};
 
 /// Changes in one request at the most.
@@ -49,7 +48,6 @@ impl LeaseManager<'_> {
         session: SessionId,
         change: &ChangeLeases,
     ) -> Result<Reply, CommandError> {
-        check_leases(ledger)?;
         if change.changes.len() > CHANGES_MAX {
             let text = format!("more than {CHANGES_MAX} leases cannot be changed at a time");
             return Err(CommandError::Limit(text));

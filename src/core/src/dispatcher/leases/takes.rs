@@ -17,7 +17,7 @@ use super::LeaseManager;
 use crate::dispatcher::delivery::{Found, Search};
 use crate::dispatcher::queues::Attempt;
 use crate::dispatcher::stats::is_polling;
-use crate::dispatcher::turn::{Effect, check_leases};
+use crate::dispatcher::turn::Effect;
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger};
 
@@ -100,9 +100,7 @@ impl LeaseManager<'_> {
         if token == Token::SILENT || self.sessions.get(id).is_none_or(|s| s.has_left) {
             return;
         }
-        let queue = check_leases(ledger)
-            .and_then(|()| self.catalog.usable_queue(self.sessions, id, &take.queue));
-        let queue = match queue {
+        let queue = match self.catalog.usable_queue(self.sessions, id, &take.queue) {
             Ok((queue, _)) => queue,
             Err(error) => return self.sessions.answer(self.turn, id, token, Err(error)),
         };

@@ -8,11 +8,11 @@ use super::Queues;
 use super::delivery_delay::{DelayChange, delay_ms_of};
 use super::queue::Queue;
 use super::ttl::{EARLIER_TTLS, LoggedTtls, POLICY_TTL};
+use crate::Fact;
 use crate::dispatcher::delivery::Retention;
-use crate::dispatcher::turn::{Effect, Turn, check_format, check_leases, check_nesting};
+use crate::dispatcher::turn::{Effect, Turn, check_nesting};
 use crate::groups::Groups;
 use crate::policy::TransientMessages;
-use crate::{FORMAT_6, Fact, Ledger};
 
 /// About how many bytes the attributes of a queue have in the log beside their values.
 const ATTRIBUTES_BYTES: u64 = 256;
@@ -43,7 +43,7 @@ fn number(set: &Table, name: &str) -> Option<u64> {
 }
 
 /// Refuses values that make no sense; [`Value::Null`] removes an attribute.
-fn check(set: &Table) -> Result<(), CommandError> {
+pub(crate) fn check_attributes(set: &Table) -> Result<(), CommandError> {
     check_nesting(set)?;
     let wrong = |name: &str, expected: &str| {
         Err(CommandError::Invalid(format!("the attribute '{name}' must be {expected}")))
@@ -154,9 +154,9 @@ impl Queues {
         is_regrouped
     }
 
-    /// Gives a new queue sticky groups, if the log can hold that.
+    /// Gives a new queue sticky groups.
     pub(crate) fn make_sticky(&mut self, turn: &mut Turn, id: QueueId) {
-        if turn.logs_attributes() && !self.is_stream(id) {
+        if !self.is_stream(id) {
             let sticky = (attributes::GROUPS.to_owned(), Value::String("sticky".to_owned()));
             self.change_attributes(turn, id, Table(vec![sticky]));
         }
@@ -175,21 +175,6 @@ impl Queues {
     }
 }
 
-/// Whether attributes may be set.
-///
-/// # Errors
-/// If they make no sense, or not every member of the cluster reads them.
-pub(crate) fn check_attributes(ledger: &Ledger, set: &Table) -> Result<(), CommandError> {
-    if !set.is_empty() {
-        check_leases(ledger)?;
-    }
-    // An older leader would resume it.
-    if set.get(PAUSED).is_some() {
-        check_format(ledger, FORMAT_6, "pausing a queue")?;
-    }
-    check(set)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -205,7 +190,7 @@ mod tests {
             one(attributes::DELIVERY_LIMIT, Value::Int(-1)),
             one(DYING, Value::Bool(true)),
         ] {
-            let error = check(&wrong).expect_err("refused").to_string();
+            let error = check_attributes(&wrong).expect_err("refused").to_string();
             assert!(error.contains(&wrong.0[0].0), "{error}");
         }
         for right in [
@@ -213,7 +198,7 @@ mod tests {
             one(attributes::GROUPS, text("strict")),
             one(attributes::RETENTION_MS, Value::Null),
         ] {
-            assert_eq!(check(&right), Ok(()));
+            assert_eq!(check_attributes(&right), Ok(()));
         }
     }
 }

@@ -12,17 +12,16 @@ use crate::dispatcher::turn::Turn;
 impl Queues {
     /// What an outcome means for a message of this queue.
     #[inline]
-    pub(crate) fn effective_outcome(&self, turn: &Turn, id: QueueId, outcome: Outcome) -> Outcome {
+    pub(crate) fn effective_outcome(&self, id: QueueId, outcome: Outcome) -> Outcome {
         let Outcome::DeadLetter(failure) = outcome else { return outcome };
         // A dead letter that fails again has nowhere to go, so it stays for other consumers.
         let Some(queue) = self.table.get(&id) else { return outcome };
         let is_last_stop = &*queue.def.name == DEAD_LETTER_QUEUE && !queue.has_dead_letter_target();
-        let is_jms = queue.has_jms_dead_letters(turn);
         match failure {
-            Failure::Undeliverable { delivery_failed } if is_last_stop || !is_jms => {
+            Failure::Undeliverable { delivery_failed } if is_last_stop => {
                 Outcome::Modify { delivery_failed, undeliverable_here: true }
             }
-            Failure::Poison | Failure::Duplicate if is_last_stop && is_jms => {
+            Failure::Poison | Failure::Duplicate if is_last_stop => {
                 Outcome::Modify { delivery_failed: true, undeliverable_here: true }
             }
             _ => outcome,
@@ -31,12 +30,10 @@ impl Queues {
 
     /// Whether a settlement may dead-letter its messages. Dropping them takes no memory, and need not
     /// wait.
-    pub(crate) fn is_move(&self, turn: &Turn, settlement: &Settlement) -> bool {
-        match self.effective_outcome(turn, settlement.queue, settlement.outcome) {
+    pub(crate) fn is_move(&self, settlement: &Settlement) -> bool {
+        match self.effective_outcome(settlement.queue, settlement.outcome) {
             Outcome::Reject => self.moves_from(settlement.queue),
-            Outcome::DeadLetter(_) => self.table.get(&settlement.queue).is_some_and(|queue| {
-                queue.has_jms_dead_letters(turn) || queue.has_dead_letter_target()
-            }),
+            Outcome::DeadLetter(_) => self.table.contains_key(&settlement.queue),
             _ => false,
         }
     }

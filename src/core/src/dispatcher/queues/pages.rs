@@ -6,7 +6,6 @@ use std::collections::hash_map::Entry as MapEntry;
 use isthmus_model::{IdMap, IdSet, Outcome, QueueId, Sequence, Settlement, Time};
 
 use super::Queues;
-use crate::dispatcher::turn::Turn;
 use crate::paging::{PageContent, PageKey};
 use crate::{Ledger, MessageRun, Part};
 
@@ -254,19 +253,14 @@ impl Queues {
 
     /// Whether the pages are in memory that `settlements` need, and asks for them if not: a message is
     /// dead-lettered by its own properties.
-    pub(crate) fn need_pages(
-        &mut self,
-        turn: &Turn,
-        ledger: &Ledger,
-        settlements: &[Settlement],
-    ) -> Need {
+    pub(crate) fn need_pages(&mut self, ledger: &Ledger, settlements: &[Settlement]) -> Need {
         let mut needed = IdMap::default();
         for s in settlements {
             let Some(queue) = self.table.get(&s.queue) else { continue };
             let has_target = queue.has_dead_letter_target();
-            let may_move = match self.effective_outcome(turn, s.queue, s.outcome) {
+            let may_move = match self.effective_outcome(s.queue, s.outcome) {
                 Outcome::Reject => has_target,
-                Outcome::DeadLetter(_) => has_target || queue.has_jms_dead_letters(turn),
+                Outcome::DeadLetter(_) => true,
                 Outcome::Requeue
                 | Outcome::Nack
                 | Outcome::Modify { delivery_failed: true, .. } => {

@@ -27,11 +27,11 @@ pub(super) struct Priorities {
 }
 
 impl Priorities {
-    pub(super) fn of(def: &QueueDef, has_normal_level: bool) -> Option<Priorities> {
+    pub(super) fn of(def: &QueueDef) -> Option<Priorities> {
         let (min, max) = match def.options.priority_max {
             Some(max) => (0, max),
             None if !is_quorum(def) => return None,
-            None => (if has_normal_level { QUORUM_NORMAL } else { 0 }, QUORUM_MAX),
+            None => (QUORUM_NORMAL, QUORUM_MAX),
         };
         Some(Priorities { min, max: NonZeroU8::new(max)? })
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use isthmus_model::internal::{Internal, TRASH_PREFIX};
 use isthmus_model::{
-    Behaviour, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
-    SharedFilter, Table, Time,
+    Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId, SharedFilter,
+    Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -234,7 +234,7 @@ impl Queue {
             vhost: Arc::clone(vhost),
             can_expire: def.options.message_ttl_ms.is_some(),
             policy_effects: None,
-            priorities: Priorities::of(&def, turn.is_enabled(Behaviour::QuorumPriorities)),
+            priorities: Priorities::of(&def),
             transient_by_type: if def.is_stream() || is_quorum(&def) || is_on_the_way {
                 Some(TransientMessages::Store)
             } else {

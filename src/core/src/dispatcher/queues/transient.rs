@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Behaviour, QueueId, RecordFlags, Sequence};
+use isthmus_model::{QueueId, RecordFlags, Sequence};
 
 use super::{Queue, Queues};
 use crate::MessageRun;
@@ -16,21 +16,21 @@ const COMPACTED_FROM: usize = 64;
 impl Queue {
     /// Whether a new message with these flags is written to the log.
     #[inline]
-    pub(crate) fn stores(&self, turn: &Turn, flags: RecordFlags) -> bool {
+    pub(crate) fn stores(&self, flags: RecordFlags) -> bool {
         self.is_durable()
             && (flags.has(RecordFlags::DURABLE)
                 || self.rare().is_some_and(|rare| rare.spills)
-                || self.transient_messages(turn) == TransientMessages::Store)
+                || self.transient_messages() == TransientMessages::Store)
     }
 
     /// Whether its transient messages are meant to survive a planned leader change.
     #[inline]
-    pub(crate) fn keeps_transient(&self, turn: &Turn) -> bool {
-        self.transient_messages(turn) != TransientMessages::Memory
+    pub(crate) fn keeps_transient(&self) -> bool {
+        self.transient_messages() != TransientMessages::Memory
     }
 
     #[inline]
-    fn transient_messages(&self, turn: &Turn) -> TransientMessages {
+    fn transient_messages(&self) -> TransientMessages {
         if !self.is_durable() {
             return TransientMessages::Memory;
         }
@@ -38,7 +38,6 @@ impl Queue {
         let mut both = policies.policy.iter().chain(&policies.operator);
         match self.transient_by_type.or_else(|| policies.definition()?.transient_messages) {
             Some(chosen) => chosen,
-            None if !turn.is_enabled(Behaviour::TransientStorage) => TransientMessages::Memory,
             None if both.any(|it| it.policy.definition().is_mirrored) => TransientMessages::Store,
             None => TransientMessages::Auto,
         }
@@ -54,7 +53,7 @@ impl Queue {
         let has_backlog = !self.ready.is_empty() || bytes > budget / 64;
         let spills = has_backlog
             && (before || bytes > budget / 4 || bytes > 0 && total_bytes > budget)
-            && self.keeps_transient(turn);
+            && self.keeps_transient();
         if spills != before {
             self.rare_mut().spills = spills;
         }
@@ -75,16 +74,16 @@ impl Queues {
     /// After a promotion, only their sequences keep them ahead of later persistent ones. A
     /// deduplication key needs its message's sequence too.
     #[inline]
-    pub(crate) fn early_sequence(&mut self, turn: &Turn, id: QueueId, len: u32) -> Sequence {
+    pub(crate) fn early_sequence(&mut self, id: QueueId, len: u32) -> Sequence {
         let queue =
-            self.get_mut(id).filter(|it| it.keeps_transient(turn) || it.queued_keys().is_some());
+            self.get_mut(id).filter(|it| it.keeps_transient() || it.queued_keys().is_some());
         queue.map_or(0, |queue| queue.assign_sequences(len))
     }
 
     /// The entry that `len` accepted transient messages without a session wait for, or 0. Earlier
     /// ones may have been spilled, and must not be overtaken.
     pub(crate) fn preceding_entry(&self, turn: &Turn, id: QueueId, len: u32) -> u64 {
-        let queue = self.get(id).filter(|it| it.pending > len.into() && it.keeps_transient(turn));
+        let queue = self.get(id).filter(|it| it.pending > len.into() && it.keeps_transient());
         queue.map_or(0, |_| turn.proposals.newest_number())
     }
 }

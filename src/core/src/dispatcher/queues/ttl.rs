@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use isthmus_model::{Behaviour, QueueId, Table, Time, Value};
+use isthmus_model::{QueueId, Table, Time, Value};
 
 use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
@@ -53,15 +53,10 @@ fn with_period(mut earlier: Vec<(Time, u64)>, until: Time, ms: u64) -> Value {
     Value::List(earlier.iter().flat_map(|(until, ms)| [until.0, *ms]).map(Value::Uint).collect())
 }
 
-/// Otherwise a message keeps the longest TTL that its queue has had since its arrival.
-fn is_by_arrival(turn: &Turn) -> bool {
-    turn.is_enabled(Behaviour::PolicyTtlBacklog) && turn.is_enabled(Behaviour::ClientDefaults)
-}
-
 impl Queue {
     /// The shortest earlier TTL to which messages of at most this `age` can return.
     pub(crate) fn shortest_arrival_ttl_ms(&self, turn: &Turn, age: Duration) -> Option<u64> {
-        let periods = self.earlier_ttls().iter().filter(|_| is_by_arrival(turn));
+        let periods = self.earlier_ttls().iter();
         periods.filter(|(until, _)| turn.clock.log.since(*until) <= age).map(|(_, ms)| *ms).min()
     }
 
@@ -76,7 +71,7 @@ impl Queue {
         if crate::testing::Fault::UnloggedPolicyTtl.is_planted() {
             return false;
         }
-        self.policies().spares_backlog && self.is_durable() && self.stream().is_none()
+        self.is_durable() && self.stream().is_none()
     }
 
     fn logged_ttl(&self) -> Option<u64> {
@@ -125,13 +120,10 @@ impl Queues {
         // If a leader failed while it raised the TTL, only the log has the earlier one.
         let before = queue.logged_ttl().or(before).unwrap_or(UNLIMITED);
         let after = queue.options().message_ttl_ms.unwrap_or(UNLIMITED);
-        let is_by_arrival = is_by_arrival(turn);
-        let is_shorter = after < before && queue.policies().spares_backlog;
-        if (is_shorter || (after > before && is_by_arrival)) && queue.may_hold_messages() {
-            let mut earlier = queue.earlier_ttls().to_vec();
-            earlier.retain(|(_, ms)| is_by_arrival || *ms > before);
+        if after != before && queue.may_hold_messages() {
+            let earlier = queue.earlier_ttls().to_vec();
             // Messages of this very instant get the longer TTL.
-            let until = Time(turn.clock.log.0.saturating_sub(u64::from(!is_shorter)));
+            let until = Time(turn.clock.log.0.saturating_sub(u64::from(after > before)));
             changes.0.push((EARLIER_TTLS.to_owned(), with_period(earlier, until, before)));
         }
         if !changes.is_empty() {

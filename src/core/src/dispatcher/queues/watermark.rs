@@ -60,8 +60,8 @@ impl Queue {
             .is_some_and(|it| it.allowed != UNLIMITED)
     }
 
-    fn can_have_watermark(&self, turn: &Turn) -> bool {
-        turn.logs_watermarks() && self.is_durable() && self.is_listed() && self.stream().is_none()
+    fn can_have_watermark(&self) -> bool {
+        self.is_durable() && self.is_listed() && self.stream().is_none()
     }
 
     fn delivered_below(&self) -> Sequence {
@@ -99,7 +99,7 @@ impl Queue {
     pub(crate) fn awaits_watermark(&mut self, turn: &mut Turn, ledger: &Ledger) -> bool {
         let window = turn.options.handover.watermark_window;
         let has_backlog = self.ready.len() > 2 * window
-            && self.can_have_watermark(turn)
+            && self.can_have_watermark()
             && self.stored_len(ledger) > window;
         if !has_backlog && !self.has_watermark() {
             return false;
@@ -159,8 +159,8 @@ impl Queue {
     /// Logs exactly what this term has delivered.
     pub(crate) fn log_final_watermark(&mut self, turn: &mut Turn, ledger: &Ledger) {
         let has_messages = self.stored_len(ledger) + self.pending > 0
-            || !self.volatile().is_empty() && self.keeps_transient(turn);
-        if has_messages && self.can_have_watermark(turn) {
+            || !self.volatile().is_empty() && self.keeps_transient();
+        if has_messages && self.can_have_watermark() {
             self.log_watermark(turn, self.delivered_below());
         }
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use isthmus_model::internal::Internal;
 use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{
-    Batch, Behaviour, CommandError, DiscardReason, EncodingId, Overflow, PublishRefusal, QueueId,
-    Record, RecordFlags,
+    Batch, CommandError, DiscardReason, EncodingId, Overflow, PublishRefusal, QueueId, Record,
+    RecordFlags,
 };
 
 use super::dedup::{DedupEntry, dedup_entry};
@@ -94,10 +94,7 @@ impl Router<'_> {
         records: &[Record],
         queues: &[QueueId],
     ) {
-        if !arrival.rules().size_limit
-            || !self.turn.is_enabled(Behaviour::SqsQueueSettings)
-            || route.refusal.is_some()
-        {
+        if !arrival.rules().size_limit || route.refusal.is_some() {
             return;
         }
         // SNS has its own limit for the copies of subscriptions.
@@ -142,8 +139,7 @@ impl Router<'_> {
         let (rules, message) = (arrival.rules(), &batch.records[record as usize]);
         let mut key = None;
         if let Some(options) = queue.dedup.as_ref().filter(|_| rules.deduplication) {
-            let (window, is_logged) =
-                (DedupScope::Queue(id), queue.stores(self.turn, message.flags));
+            let (window, is_logged) = (DedupScope::Queue(id), queue.stores(message.flags));
             key = dedup_entry(self.turn, window, options, is_logged, batch, message);
             if key.as_ref().is_some_and(|key| self.routing.has_seen(self.turn, key)) {
                 return Admission::Discarded(DiscardReason::Duplicate, 1);
@@ -172,7 +168,7 @@ impl Router<'_> {
         }
         // Publishers of other protocols are confirmed, even for transient messages.
         if rules.offline
-            && self.turn.drops_offline_qos0()
+            && !self.turn.options.queues_offline_qos0
             && batch.encoding == EncodingId::MQTT
             && !message.flags.has(RecordFlags::DURABLE)
             && self.clients.is_offline_mqtt(queue)
@@ -185,9 +181,7 @@ impl Router<'_> {
                 return Admission::Discarded(DiscardReason::MaxLength, 1);
             }
         }
-        let delay_ms = queue
-            .delay_ms()
-            .filter(|_| rules.delay && self.turn.is_enabled(Behaviour::SqsQueueSettings));
+        let delay_ms = queue.delay_ms().filter(|_| rules.delay);
         let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
         Admission::Admitted(Admitted { queue: id, record, len, delay, key, queued_key })
     }
@@ -246,7 +240,7 @@ impl Router<'_> {
         if queue.stream().is_none() {
             queue.reserve(len.into(), batch.body_bytes(record, len));
         }
-        let is_stored = queue.stores(self.turn, batch.records[record as usize].flags);
+        let is_stored = queue.stores(batch.records[record as usize].flags);
         is_stored.then(|| Placement { queue: id, first: queue.assign_sequences(len), record, len })
     }
 

@@ -3,33 +3,21 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, QueueId, Stamp, Time};
+use isthmus_model::{Annotations, QueueId, Time};
 
 use super::Routing;
 use crate::dispatcher::queues::Queues;
-use crate::dispatcher::turn::{DispatcherOptions, Turn};
+use crate::dispatcher::turn::Turn;
 use crate::filtering::{QueueAnnotations, Routed};
-use crate::{FORMAT_4, Ledger};
-
-impl DispatcherOptions {
-    /// What the stamps of `term` follow on; `None` until the log can hold them.
-    pub(super) fn first_stamp(&self, ledger: &Ledger, term: u64) -> Option<Stamp> {
-        (ledger.format() >= FORMAT_4).then(|| Stamp { salt: self.salt(term), at: Time(0) })
-    }
-}
 
 impl Routing {
-    /// Whether the log may hold stamps, [`Annotations::marked_for`] and forwarded marks.
-    pub(crate) fn logs_stamps(&self) -> bool {
-        self.last_stamp.is_some()
-    }
-
     /// The marks of a routed message's copies.
     #[inline]
     pub(super) fn marks_of(&mut self, turn: &Turn, message: Routed<'_>) -> QueueAnnotations {
-        let stamp = self.last_stamp.as_mut().filter(|_| message.needs_stamp());
+        let needs_stamp = message.needs_stamp();
         let mut marks = message.into_marks();
-        if let Some(stamp) = stamp {
+        if needs_stamp {
+            let stamp = &mut self.last_stamp;
             stamp.at = turn.unix_time().max(Time(stamp.at.0 + 1));
             marks.stamp(*stamp);
         }
@@ -72,19 +60,13 @@ impl Routing {
     }
 
     fn marked_for(&self, queues: &Queues, queue: QueueId) -> Option<Arc<str>> {
-        let queue = queues.get(queue).filter(|_| self.logs_stamps())?;
+        let queue = queues.get(queue)?;
         Some(queue.trashed_from().map_or_else(|| Arc::clone(&queue.def.name), Arc::from))
     }
 
     /// Lets stamps go back in time. The new salt keeps their message IDs unique.
     pub(crate) fn restart_stamps(&mut self) {
-        if let Some(stamp) = &mut self.last_stamp {
-            (stamp.salt.0, stamp.at) = (stamp.salt.0.wrapping_add(1), Time(0));
-        }
-    }
-
-    /// Begins to stamp messages once the log can hold stamps.
-    pub(crate) fn begin_stamps(&mut self, turn: &Turn, ledger: &Ledger) {
-        self.last_stamp = self.last_stamp.or_else(|| turn.options.first_stamp(ledger, turn.term));
+        let stamp = &mut self.last_stamp;
+        (stamp.salt.0, stamp.at) = (stamp.salt.0.wrapping_add(1), Time(0));
     }
 }

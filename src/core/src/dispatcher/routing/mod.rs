@@ -53,8 +53,7 @@ pub(crate) struct Routing {
     pub(crate) fan_outs: FanOuts,
     /// The latest announcement of each key, for all virtual hosts.
     announced: Retained,
-    /// The latest stamp; `None` until the log can hold stamps.
-    last_stamp: Option<Stamp>,
+    last_stamp: Stamp,
     /// Reused to save allocations on the hot path.
     buffer: Vec<QueueId>,
 }
@@ -78,7 +77,7 @@ impl Routing {
             recalls: Recalls::default(),
             fan_outs: FanOuts::recover(ledger),
             announced: Retained::default(),
-            last_stamp: options.first_stamp(ledger, ledger.term()),
+            last_stamp: Stamp { salt: options.salt(ledger.term()), at: Time(0) },
             buffer: Vec::new(),
         }
     }

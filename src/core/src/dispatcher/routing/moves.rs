@@ -62,9 +62,7 @@ impl Router<'_> {
     pub(crate) fn move_bytes(&self, run: &MessageRun, from: Origin, targets: &[QueueId]) -> u64 {
         let records = &run.batch.records[run.record as usize..][..run.len as usize];
         let flags = records.iter().fold(RecordFlags::default(), |all, one| all.with(one.flags));
-        let stores = |id: &&QueueId| {
-            self.queues.get(**id).is_some_and(|queue| queue.stores(self.turn, flags))
-        };
+        let stores = |id: &&QueueId| self.queues.get(**id).is_some_and(|queue| queue.stores(flags));
         let stored = targets.iter().filter(stores).count() as u64;
         let has_body = flags.has(RecordFlags::RETAIN) || self.must_copy(from, targets);
         let bytes = if has_body { copied_bytes(run) } else { MOVE_BYTES * u64::from(run.len) };
@@ -148,7 +146,7 @@ impl Router<'_> {
         }
         for queue in volatile {
             let run = MessageRun {
-                first: self.queues.early_sequence(self.turn, queue, 1),
+                first: self.queues.early_sequence(queue, 1),
                 enqueued_at: self.turn.clock.log,
                 delivery_count: 0,
                 annotations: self

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, Relay, purpose};
 use isthmus_model::internal::MESH_PREFIX;
-use isthmus_model::{Batch, Behaviour, Destination, Overflow, PublishRefusal, QueueId};
+use isthmus_model::{Batch, Destination, Overflow, PublishRefusal, QueueId};
 
 use super::{Arrival, Route, Router};
 use crate::dispatcher::queues::Queue;
@@ -47,8 +47,7 @@ impl Router<'_> {
         // The link sends a refused message again, which must not duplicate it in the other queues.
         if may_be_full && batch.marks.halt().is_some() {
             (route.len, route.is_all_or_none) = (1, true);
-            route.diverts = self.turn.is_enabled(Behaviour::LinkDiversion)
-                && self.stops_waiting(vhost, batch, record, queues);
+            route.diverts = self.stops_waiting(vhost, batch, record, queues);
         }
         route
     }

@@ -292,7 +292,7 @@ impl Routing {
             record: None,
             since: now,
             annotations,
-            publisher: publisher.filter(|_| turn.logs_retained_publishers()),
+            publisher,
         })
     }
 }

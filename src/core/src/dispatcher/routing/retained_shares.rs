@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use isthmus_model::Behaviour;
 use isthmus_model::publisher::PublishedBy;
 
 use crate::dispatcher::ClientName;
@@ -74,8 +73,7 @@ impl Shares {
 
     /// Whether a publisher may add `bytes` to a store that has `total`.
     pub(super) fn allow(&self, turn: &Turn, mark: &str, total: u64, bytes: u64) -> bool {
-        let by = PublishedBy::of_mark(mark).filter(|_| turn.is_enabled(Behaviour::FleetProtection));
-        let Some(by) = by else { return true };
+        let Some(by) = PublishedBy::of_mark(mark) else { return true };
         let fits = |holder, own: Size, tenths: u64| {
             let left = turn.options.retained_bytes_max.saturating_sub(total - own.bytes);
             let memory = own.bytes + bytes + own.messages * UNCOUNTED_BYTES;

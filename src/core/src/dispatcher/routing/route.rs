@@ -84,11 +84,7 @@ impl Router<'_> {
         queues
             .iter()
             .for_each(|queue| self.catalog.ensure_policies(self.turn, self.queues, *queue));
-        if self.turn.logs_attributes() {
-            self.routing.marks_of(self.turn, message)
-        } else {
-            QueueAnnotations::default()
-        }
+        self.routing.marks_of(self.turn, message)
     }
 
     /// Adds the queues that a message goes to to `queues`, none if it is refused or a duplicate.

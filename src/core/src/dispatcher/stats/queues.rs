@@ -290,7 +290,7 @@ impl Stats {
             return;
         };
         let (mut now, bytes) = (queue.amounts(), queue.volatile().unpaged_bytes());
-        if bytes > 0 && queue.keeps_transient(turn) {
+        if bytes > 0 && queue.keeps_transient() {
             now.transient_bytes = bytes;
         }
         queue.decide_spilling(turn, self.totals.transient_bytes);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::{self, Start, sequence_of};
 use isthmus_model::{
-    Attach, AttachMode, Behaviour, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId,
-    Time, Value,
+    Attach, AttachMode, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId, Time, Value,
 };
 
 use super::{Reader, Stream, StreamManager, check_name};
@@ -108,12 +107,9 @@ impl StreamManager<'_> {
         }
         let selection = (values.is_some() || attach.filter.is_some()).then(|| Selection {
             values,
-            skips_only_chunks: attach.filter.is_none()
-                && attach.asks_for(stream::FILTERS_CHUNKS)
-                && ledger.settings().is_enabled(Behaviour::StreamChunkFilters),
+            skips_only_chunks: attach.filter.is_none() && attach.asks_for(stream::FILTERS_CHUNKS),
             matches_unfiltered: attach.asks_for(stream::MATCH_UNFILTERED),
             filter: attach.filter.clone(),
-            typed_selectors: self.turn.is_enabled(Behaviour::TypedSelectors),
             calendar: Arc::clone(&self.turn.calendar),
             encodings: self.turn.options.encodings,
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::offset_of;
 use isthmus_model::{
-    AttachMode, Behaviour, Delivery, DetachReason, Outcome, QueueId, Sequence, Settlement, Time,
+    AttachMode, Delivery, DetachReason, Outcome, QueueId, Sequence, Settlement, Time,
 };
 
 use super::reader::BUFFERS_MAX;
@@ -113,7 +113,6 @@ impl StreamManager<'_> {
                     .reader
                     .as_ref()
                     .is_some_and(|r| r.has_finished(held.queue.next))
-                && ledger.settings().is_enabled(Behaviour::ShardEnd)
             {
                 self.consumer_manager().cancel_consumer(key, DetachReason::ShardEnded);
             } else if self.turn.is_budget_spent() {

@@ -14,7 +14,6 @@ fn arguments(size: i64, more: &[(&str, Value)]) -> isthmus_model::Table {
 /// An exchange `e` that deduplicates, and a queue `q` bound to it.
 fn with_exchange(def: ExchangeDef) -> Rig {
     let mut rig = Rig::new();
-    rig.disable(isthmus_model::Behaviour::NonDurableExchanges);
     rig.open("anna");
     rig.declare_exchange("anna", def);
     rig.declare("anna", queue("q"));
@@ -114,9 +113,10 @@ fn key_and_message_share_one_entry() {
 }
 
 #[test]
-fn keys_of_volatile_exchanges_stay_out_of_the_log() {
+fn keys_of_unstored_exchanges_and_messages_stay_out_of_the_log() {
     for (durable, flags) in [(false, "durable"), (true, "transient")] {
-        let mut rig = with_exchange(ExchangeDef { durable, ..direct(10, &[]) });
+        let def = if durable { direct(10, &[]) } else { unstored(direct(10, &[])) };
+        let mut rig = with_exchange(def.clone());
         let message = |body: &str| match flags {
             "durable" => keyed("1", body),
             _ => transient("k", body).through("e").head("x-deduplication-header=1"),
@@ -127,7 +127,7 @@ fn keys_of_volatile_exchanges_stay_out_of_the_log() {
         assert_eq!(keys_in_the_ledger(&rig), 0);
         rig.crash();
         rig.open("anna");
-        rig.declare_exchange("anna", ExchangeDef { durable, ..direct(10, &[]) });
+        rig.declare_exchange("anna", def.clone());
         rig.bind("anna", "e", "k", "q");
         rig.publish("anna", [message("c")]);
         rig.run();

@@ -257,25 +257,29 @@ fn target_does_not_expire_as_empty() {
 }
 
 #[test]
-fn format_4_has_neither_slices_nor_references() {
-    let mut rig = sliced(1);
-    let mut old = crate::Ledger::new();
-    for mut entry in rig.ledger.entries(u64::MAX) {
-        for fact in &mut entry.facts {
+fn the_checkpoint_of_an_old_format_reads_back_whole() {
+    let mut rig = sliced(UNSLICED);
+    let arguments = table(&[("x-queue-type", Value::String("stream".into()))]);
+    rig.declare("anna", QueueDef { arguments, ..queue("stream") });
+    rig.bind("anna", "amq.direct", "all", "stream");
+    rig.publish("anna", [to("all", &"x".repeat(20_000))]);
+    rig.run();
+    let checkpoint = |ledger: &crate::Ledger| Vec::from_iter(ledger.entries_without_log(u64::MAX));
+    for old in 2..=5 {
+        let mut entries = checkpoint(&rig.ledger);
+        for fact in entries.iter_mut().flat_map(|entry| &mut entry.facts) {
             if let Fact::Format { format, .. } = fact {
-                *format = crate::FORMAT_4;
+                *format = old;
             }
         }
-        old.apply(&entry);
+        entries[0].facts.retain(|fact| !matches!(fact, Fact::Format { format: 2, .. }));
+        assert!(entries[0].facts.iter().any(|fact| matches!(fact, Fact::Copy(_))));
+        let written = Vec::from_iter(entries.iter().map(encoded));
+        let mut ledger = crate::Ledger::new();
+        written.iter().for_each(|payload| ledger.apply(&crate::codec::decode(payload).unwrap()));
+        assert_eq!((ledger.restored(), ledger.format()), (Ok(()), old));
+        assert_eq!(Vec::from_iter(checkpoint(&ledger).iter().map(encoded)), written);
     }
-    rig.dispatcher = crate::dispatcher::Dispatcher::new(rig.options(), &old, rig.clock);
-    rig.ledger = old;
-    rig.open("anna");
-    rig.publish("anna", [to("all", "1")]);
-    step(&mut rig);
-    assert_eq!(ready(&rig), 6);
-    let checkpoint = rig.ledger.entries_without_log(u64::MAX).flat_map(|entry| entry.facts);
-    assert!(!checkpoint.chain(rig.facts()).any(|f| matches!(f, Fact::FanOut(_) | Fact::Copy(_))));
 }
 
 pub(super) fn key() -> impl Strategy<Value = &'static str> {

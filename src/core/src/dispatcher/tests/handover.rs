@@ -1,6 +1,6 @@
 //! What a planned change of leader keeps, and what a crash marks as redelivered.
 
-use isthmus_model::{Behaviour, ExchangeKind, Outcome, SettingKind, Value};
+use isthmus_model::{ExchangeKind, Outcome, SettingKind, Value};
 
 use super::rig::*;
 use crate::paging::PageKey;
@@ -69,13 +69,10 @@ fn a_page_that_is_being_written_leaves_room_for_promoted_messages() {
 }
 
 #[test]
-fn policies_and_the_flag_decide_what_survives() {
-    let survivors = |policy: &[(&str, Value)], is_enabled: bool| {
+fn policies_decide_what_survives() {
+    let survivors = |policy: &[(&str, Value)]| {
         [Rig::crash, Rig::hand_over].map(|end| {
             let mut rig = rig_with(policy);
-            if !is_enabled {
-                rig.disable(Behaviour::TransientStorage);
-            }
             rig.publish("app", [transient("q", "m")]);
             rig.run();
             end(&mut rig);
@@ -83,11 +80,11 @@ fn policies_and_the_flag_decide_what_survives() {
         })
     };
     let mirrored = [("ha-mode", text("all"))];
-    assert_eq!([survivors(&[], true), survivors(&[], false)], [[0, 1], [0, 0]]);
-    assert_eq!([survivors(&mirrored, true), survivors(&mirrored, false)], [[1, 1], [0, 0]]);
+    assert_eq!(survivors(&[]), [0, 1]);
+    assert_eq!(survivors(&mirrored), [1, 1]);
     for (mode, expected) in [("memory", [0, 0]), ("auto", [0, 1]), ("store", [1, 1])] {
         let policy = [("transient-messages", text(mode)), ("ha-mode", text("all"))];
-        assert_eq!([survivors(&policy, true), survivors(&policy, false)], [expected; 2]);
+        assert_eq!(survivors(&policy), expected);
     }
 }
 

@@ -1,13 +1,13 @@
 //! Messages that are taken by leases, and those that are not visible yet.
 
 use isthmus_model::{
-    Command, EnqueueOptions, Identity, LeaseEnd, ManageOp, Outcome, QueueId, Reply, SessionId,
-    SettingKind, Table, Take, Time, Token, TopologyChange, Value, attributes,
+    Command, EnqueueOptions, Identity, LeaseEnd, ManageOp, Outcome, Reply, SettingKind, Table,
+    Take, TopologyChange, Value, attributes,
 };
 
 use super::rig::*;
-use crate::dispatcher::{Dispatcher, Output};
-use crate::{Fact, Ledger, LogEntry};
+use crate::Fact;
+use crate::dispatcher::Output;
 
 /// A queue with so many messages, and the sessions "anna" and "ben".
 fn with_messages(count: usize) -> Rig {
@@ -357,30 +357,6 @@ fn identities_are_forgotten_though_nothing_else_happens() {
     rig.advance_ms(300_000);
     rig.run();
     assert!(rig.ledger.answers().is_empty());
-}
-
-#[test]
-fn setting_nothing_is_possible_before_every_member_reads_attributes() {
-    let rig = Rig::new();
-    let def = queue("q").into();
-    let facts = vec![
-        Fact::Term(1),
-        Fact::DeclareVhost(VHOST.into()),
-        Fact::DeclareQueue { vhost: VHOST.into(), id: QueueId(1), def },
-    ];
-    let mut ledger = Ledger::new();
-    ledger.apply(&LogEntry { time: Time(1), facts });
-    let mut dispatcher = Dispatcher::new(rig.options(), &ledger, rig.clock);
-    let session = SessionId(1);
-    dispatcher.open_session(session, &VHOST.into(), &"anna".into());
-    let change =
-        TopologyChange::SetQueueAttributes { name: "q".into(), attributes: Table::default() };
-    dispatcher.execute(&ledger, session, Command::Topology { token: Token(1), change });
-    // It would panic at a fact that older members cannot read.
-    if let Some(entry) = dispatcher.take_entry() {
-        ledger.apply(&entry);
-    }
-    assert!(ledger.queue(QueueId(1)).is_some_and(|queue| queue.attributes.is_empty()));
 }
 
 #[test]

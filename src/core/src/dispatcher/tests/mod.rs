@@ -20,7 +20,6 @@ mod discards;
 mod fan_out;
 mod federation;
 mod filters;
-mod flags;
 mod groups;
 mod handover;
 mod holding;

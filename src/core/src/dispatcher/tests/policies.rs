@@ -1,7 +1,8 @@
 //! What policies, operator policies and declarations come to together.
 
+use isthmus_model::internal::{BRIDGE_BUFFER, BRIDGE_BUFFER_BYTES};
 use isthmus_model::{
-    Behaviour, ManageOp, Overflow, QueueDef, QueueOptions, SettingKind, Table, Value,
+    ManageOp, Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value,
 };
 
 use super::rig::*;
@@ -185,8 +186,6 @@ fn a_new_leader_matches_queues_over_several_turns_and_each_before_its_use() {
 fn a_new_ttl_spares_the_backlog_of_a_queue_that_a_new_leader_has_not_matched() {
     let mut rig = Rig::new();
     rig.open("anna");
-    let (key, value) = (Behaviour::PolicyTtlBacklog.key(), Some(Table::default().into()));
-    rig.manage("anna", ManageOp::Set { key, value });
     for n in 0..3000 {
         rig.declare("anna", queue(&format!("q{n}")));
     }
@@ -210,8 +209,6 @@ fn a_new_ttl_spares_the_backlog_if_the_leader_fails_right_after_its_commit() {
     for before in [None, Some(60_000)] {
         let mut rig = Rig::new();
         rig.open("anna");
-        let (key, value) = (Behaviour::PolicyTtlBacklog.key(), Some(Table::default().into()));
-        rig.manage("anna", ManageOp::Set { key, value });
         rig.set("anna", SettingKind::Policy, "p", before.map(ttl));
         rig.run();
         for name in ["q", "q.empty"] {
@@ -233,5 +230,47 @@ fn a_new_ttl_spares_the_backlog_if_the_leader_fails_right_after_its_commit() {
         rig.advance_ms(60_000);
         rig.run();
         assert_eq!(rig.counts("q"), if before.is_some() { (0, 0) } else { (1, 0) });
+    }
+}
+
+/// Whether a catch-all policy with this key applies to a queue.
+fn applies(key: &str, def: &QueueDef) -> bool {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig.set("anna", SettingKind::Policy, "all", Some(policy(".*", table(&[(key, Value::Int(5))]))));
+    rig.declare("anna", def.clone());
+    rig.run();
+    rig.status(&def.name).policy.is_some()
+}
+
+#[test]
+fn policies_skip_queue_types_without_their_keys() {
+    let defs = [queue("q"), quorum_queue("q")];
+    assert_eq!(defs.map(|def| applies("delivery-limit", &def)), [false, true]);
+}
+
+#[test]
+fn policies_skip_only_the_buffers_that_bridges_have_declared() {
+    let applies_to = |bytes, is_marked| {
+        let arguments = table(&[
+            ("x-max-length-bytes", Value::Int(bytes)),
+            ("x-overflow", text("reject-publish")),
+            (BRIDGE_BUFFER, Value::Bool(is_marked)),
+        ]);
+        applies("message-ttl", &QueueDef { arguments, ..queue("bridge.tolls") })
+    };
+    assert!(applies_to(1000, false));
+    assert!(!applies_to(1000, true));
+    assert!(!applies_to(BRIDGE_BUFFER_BYTES, false), "as earlier releases declare it");
+}
+
+#[test]
+fn clients_cannot_change_the_flags_of_earlier_releases() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    for value in [Some(Table::default().into()), None] {
+        let key = SettingKey::global(SettingKind::Behaviour, "queue-trash");
+        rig.manage("anna", ManageOp::Set { key, value });
+        assert_eq!(rig.last_answer("anna"), "not allowed");
     }
 }

@@ -1,8 +1,7 @@
 //! Deduplication against the messages in a queue, as with RabbitMQ's plugin.
 
 use isthmus_model::{
-    Behaviour, ExchangeDef, ExchangeKind, Outcome, Overflow, QueueDef, QueueOptions, SettingKind,
-    Value,
+    ExchangeDef, ExchangeKind, Outcome, Overflow, QueueDef, QueueOptions, SettingKind, Value,
 };
 
 use super::dedup::keyed_to;
@@ -212,12 +211,13 @@ fn a_policy_resizes_the_cache_of_an_exchange() {
 
 #[test]
 fn a_dead_letter_that_waits_for_its_target_holds_no_key() {
-    let mut rig = rig_with(unique(queue_with("q", |options| {
+    let mut def = unique(queue_with("q", |options| {
         options.overflow = Overflow::RejectPublish;
         dead_letters_to(options, "missing");
-    })));
-    rig.disable(Behaviour::PolicyQueueTypes);
-    set_policy(&mut rig, &[("dead-letter-strategy", Value::String("at-least-once".into()))]);
+    }));
+    def.arguments.0.push(("x-dead-letter-strategy".into(), Value::String("at-least-once".into())));
+    let mut rig = rig_with(def);
+
     assert!(accepts(&mut rig, job("a")));
     settle_first(&mut rig, Outcome::Reject);
     assert!(accepts(&mut rig, job("a")));

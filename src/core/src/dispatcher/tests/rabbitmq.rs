@@ -1,15 +1,20 @@
 //! Details of queues on which RabbitMQ's applications rely.
 
-use isthmus_model::{Attach, Behaviour, Outcome, QueueDef, QueueOptions, SettingKind, Time, Value};
+use isthmus_model::{
+    Attach, ExchangeDef, ExchangeKind, Outcome, QueueDef, QueueOptions, SettingKind, Value,
+};
 
-use super::flags::on_and_off;
 use super::rig::*;
-use crate::dispatcher::turn::{check_permission, check_policy};
-use crate::policy::Policy;
-use crate::{FORMAT_5, FORMAT_6, Fact, Ledger, LogEntry};
+
+fn opened() -> Rig {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig
+}
 
 /// The order of a, b, c and d after a and b were returned. Redeliveries are in upper case.
-fn order_after(rig: &mut Rig, def: QueueDef, outcome: Outcome) -> String {
+fn order_after(def: QueueDef, outcome: Outcome) -> String {
+    let mut rig = opened();
     rig.declare("anna", def);
     let urgent = durable("q", "a").priority(9);
     rig.publish("anna", [urgent, durable("q", "b"), durable("q", "c")]);
@@ -29,39 +34,34 @@ fn order_after(rig: &mut Rig, def: QueueDef, outcome: Outcome) -> String {
 
 #[test]
 fn only_a_nack_in_a_quorum_queue_without_a_limit_goes_to_the_back() {
-    let order = |def: QueueDef, outcome| {
-        on_and_off(Behaviour::RabbitmqSemantics, |rig| order_after(rig, def.clone(), outcome))
-    };
-    assert_eq!(order(quorum_queue("q"), Outcome::Nack), ["cABd", "ABcd"]);
-    assert_eq!(order(quorum_queue("q"), Outcome::Requeue), ["ABcd"; 2]);
-    assert_eq!(order(queue("q"), Outcome::Nack), ["ABcd"; 2]);
+    assert_eq!(order_after(quorum_queue("q"), Outcome::Nack), "cABd");
+    assert_eq!(order_after(quorum_queue("q"), Outcome::Requeue), "ABcd");
+    assert_eq!(order_after(queue("q"), Outcome::Nack), "ABcd");
     let limited = queue_with("q", |options| options.delivery_limit = Some(5));
     let limited = QueueDef { arguments: quorum_queue("q").arguments, ..limited };
-    assert_eq!(order(limited, Outcome::Nack), ["ABcd"; 2]);
+    assert_eq!(order_after(limited, Outcome::Nack), "ABcd");
 }
 
 #[test]
 fn quorum_queues_ignore_the_exclusive_flag_of_amqp091_only() {
     let shares = |def: QueueDef, client| {
-        on_and_off(Behaviour::RabbitmqSemantics, |rig| {
-            rig.open_amqp091("amqp");
-            rig.declare("anna", def.clone());
-            for consumer in [1, 2] {
-                rig.attach(client, Attach { exclusive: true, ..consuming(consumer, "q") });
-            }
-            rig.run();
-            !rig.heard(client).iter().any(|answer| answer.starts_with("refused"))
-        })
+        let mut rig = opened();
+        rig.open_amqp091("amqp");
+        rig.declare("anna", def);
+        for consumer in [1, 2] {
+            rig.attach(client, Attach { exclusive: true, ..consuming(consumer, "q") });
+        }
+        rig.run();
+        !rig.heard(client).iter().any(|answer| answer.starts_with("refused"))
     };
-    assert_eq!(shares(quorum_queue("q"), "amqp"), [true, false]);
-    assert_eq!(shares(quorum_queue("q"), "anna"), [false; 2]);
-    assert_eq!(shares(queue("q"), "amqp"), [false; 2]);
+    assert!(shares(quorum_queue("q"), "amqp"));
+    assert!(!shares(quorum_queue("q"), "anna"));
+    assert!(!shares(queue("q"), "amqp"));
 }
 
 #[test]
 fn a_passive_declaration_renews_the_expiry() {
-    let mut rig = Rig::new();
-    rig.open("anna");
+    let mut rig = opened();
     rig.declare("anna", queue_with("q", |options| options.expires_ms = Some(100)));
     rig.run();
     rig.advance_ms(99);
@@ -83,8 +83,7 @@ fn a_request_behind_publishes_sees_the_queue_within_its_limits() {
     ];
     for (limit, first) in limits {
         for is_durable in [true, false] {
-            let mut rig = Rig::new();
-            rig.open("anna");
+            let mut rig = opened();
             rig.declare("anna", queue_with("q", limit));
             rig.run();
             let message = |body| if is_durable { durable("q", body) } else { transient("q", body) };
@@ -98,8 +97,7 @@ fn a_request_behind_publishes_sees_the_queue_within_its_limits() {
 
 #[test]
 fn a_purge_behind_publishes_does_not_swallow_dead_letters() {
-    let mut rig = Rig::new();
-    rig.open("anna");
+    let mut rig = opened();
     rig.declare("anna", queue("dead"));
     let limit = |options: &mut QueueOptions| {
         options.length_max = Some(1);
@@ -111,34 +109,6 @@ fn a_purge_behind_publishes_does_not_swallow_dead_letters() {
     rig.purge("anna", "q");
     rig.run();
     assert_eq!(rig.drain("dead"), ["a"]);
-}
-
-#[test]
-fn deduplication_keys_and_translated_patterns_need_format_6() {
-    let text = |text: &str| Value::String(text.into());
-    for format in [FORMAT_5, FORMAT_6] {
-        let mut ledger = Ledger::new();
-        ledger.apply(&LogEntry {
-            time: Time(0),
-            facts: vec![Fact::Format { format, members_since: None }],
-        });
-        for (pattern, key, value, needed) in [
-            (r"[\w.-]", "max-length", Value::Int(1), FORMAT_5),
-            (r"[\w-.]", "max-length", Value::Int(1), FORMAT_6),
-            ("q", "federation-upstream-pattern", text(r"[\w-.]"), FORMAT_6),
-            ("q", "x-message-deduplication", Value::Bool(false), FORMAT_6),
-            ("q", "x-cache-persistence", text("disk"), FORMAT_6),
-        ] {
-            let definition = Value::Map(table(&[(key, value)]));
-            let fields = table(&[("pattern", text(pattern)), ("definition", definition)]);
-            let policy = Policy::parse(SettingKind::Policy, &fields).unwrap();
-            let checked = check_policy(&ledger, SettingKind::Policy, &policy);
-            assert_eq!(checked.is_ok(), format >= needed, "{pattern} {key}");
-        }
-        let permission = table(&[("read", text(r"[\w-.]"))]);
-        let checked = check_permission(&ledger, SettingKind::Permission, &permission);
-        assert_eq!(checked.is_ok(), format == FORMAT_6);
-    }
 }
 
 fn set_policy(rig: &mut Rig, key: &str, ms: Option<i64>) {
@@ -158,23 +128,21 @@ fn pass_ms(rig: &mut Rig, ms: u64) {
 #[test]
 fn a_longer_ttl_outlasts_its_policy_only_for_messages_that_arrived_with_it() {
     for longer in [None, Some(60_000)] {
-        let left = on_and_off(Behaviour::ClientDefaults, |rig| {
-            rig.declare("anna", queue("q"));
-            for ms in [Some(100), longer] {
-                set_policy(rig, "message-ttl", ms);
-                rig.publish("anna", numbered("q", 1));
-                rig.run();
-                pass_ms(rig, 50);
-            }
-            pass_ms(rig, 1000);
-            assert_eq!(rig.counts("q"), (2, 0));
-            rig.crash();
-            rig.open("anna");
-            set_policy(rig, "message-ttl", Some(100));
-            pass_ms(rig, 1000);
-            rig.counts("q")
-        });
-        assert_eq!(left, [(1, 0), (2, 0)]);
+        let rig = &mut opened();
+        rig.declare("anna", queue("q"));
+        for ms in [Some(100), longer] {
+            set_policy(rig, "message-ttl", ms);
+            rig.publish("anna", numbered("q", 1));
+            rig.run();
+            pass_ms(rig, 50);
+        }
+        pass_ms(rig, 1000);
+        assert_eq!(rig.counts("q"), (2, 0));
+        rig.crash();
+        rig.open("anna");
+        set_policy(rig, "message-ttl", Some(100));
+        pass_ms(rig, 1000);
+        assert_eq!(rig.counts("q"), (1, 0));
     }
 }
 
@@ -186,8 +154,7 @@ fn a_changed_consumer_timeout_applies_to_delivered_messages() {
         (None, Some(100), Some(100)),
         (Some(100), None, None),
     ] {
-        let mut rig = Rig::new();
-        rig.open("anna");
+        let mut rig = opened();
         rig.declare("anna", queue("q"));
         set_policy(&mut rig, "consumer-timeout", before);
         rig.publish("anna", numbered("q", 1));
@@ -206,8 +173,7 @@ fn a_changed_consumer_timeout_applies_to_delivered_messages() {
 #[test]
 fn a_quorum_queue_expires_only_after_its_last_delivery_has_ended() {
     for disconnects in [false, true] {
-        let mut rig = Rig::new();
-        rig.open("anna");
+        let mut rig = opened();
         let mut def = quorum_queue("q");
         def.options.expires_ms = Some(100);
         rig.declare("anna", def);
@@ -230,4 +196,23 @@ fn a_quorum_queue_expires_only_after_its_last_delivery_has_ended() {
         pass_ms(&mut rig, 1);
         assert!(rig.find_status("q").is_none());
     }
+}
+
+#[test]
+fn non_durable_exchanges_survive_a_restart() {
+    let mut rig = opened();
+    let def = ExchangeDef { durable: false, ..exchange("e", ExchangeKind::Fanout) };
+    rig.declare_exchange("anna", def);
+    rig.run();
+    rig.crash();
+    assert!(rig.dispatcher.topology().exchange(VHOST, "e").is_ok());
+}
+
+#[test]
+fn quorum_queues_treat_low_priorities_alike() {
+    let mut rig = opened();
+    rig.declare("anna", quorum_queue("q"));
+    rig.publish("anna", [durable("q", "1").priority(1), durable("q", "4").priority(4)]);
+    rig.run();
+    assert_eq!(rig.drain("q"), ["1", "4"]);
 }

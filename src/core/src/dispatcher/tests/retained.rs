@@ -10,11 +10,10 @@ use super::rig::*;
 use crate::Fact;
 use crate::testing::cases;
 
-/// A rig with a durable topic exchange `t`, one that is not, `v`, a durable queue `q`, a volatile
+/// A rig with a durable topic exchange `t`, an unstored one, `v`, a durable queue `q`, a volatile
 /// one, `w`, and a session.
 fn rig() -> Rig {
     let mut rig = Rig::new();
-    rig.disable(isthmus_model::Behaviour::NonDurableExchanges);
     set_up(&mut rig);
     rig
 }
@@ -22,8 +21,7 @@ fn rig() -> Rig {
 fn set_up(rig: &mut Rig) {
     rig.open("anna");
     rig.declare_exchange("anna", exchange("t", ExchangeKind::Topic));
-    let volatile = exchange("v", ExchangeKind::Topic);
-    rig.declare_exchange("anna", isthmus_model::ExchangeDef { durable: false, ..volatile });
+    rig.declare_exchange("anna", unstored(exchange("v", ExchangeKind::Topic)));
     rig.declare("anna", queue("q"));
     rig.declare("anna", volatile_queue("w"));
     rig.run();
@@ -279,10 +277,10 @@ fn expired_message_not_removed_yet_is_not_recalled() {
 }
 
 #[test]
-fn retained_bytes_of_a_vhost_are_limited() {
+fn retained_bytes_are_limited_in_each_vhost() {
     let mut rig = rig();
-    rig.disable(isthmus_model::Behaviour::FleetProtection);
-    let body = "x".repeat(30_000);
+    // One client may fill 80% of the store.
+    let body = "x".repeat(25_000);
     let token = rig.publish("anna", ["a", "b", "c", "d"].map(|key| retained("t", key, &body)));
     rig.bind("anna", "t", "#", "q");
     rig.run();

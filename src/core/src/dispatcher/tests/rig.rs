@@ -2,8 +2,7 @@
 //! log that is committed when the test says so, a clock that stands until it is moved, and
 //! crashes.
 //!
-//! An entry goes through its encoded form on its way to the ledger, as it does in production. All
-//! behaviour flags are enabled, as in a new installation.
+//! An entry goes through its encoded form on its way to the ledger, as it does in production.
 
 mod commands;
 mod inputs;
@@ -15,13 +14,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use isthmus_model::{
-    Annotations, Attach, AttachMode, Batch, Behaviour, BindingDef, ChangeLeases, Command,
-    CommandError, ConsumerId, Credit, Delivery, Destination, Encoding, EncodingId, Encodings,
-    Enqueue, EnqueueOptions, Enqueued, Event, ExchangeDef, ExchangeKind, LeaseChange, LeaseEnd,
-    LeaseEpoch, Lifetime, ManageOp, NO_TTL, Outcome, Publish, QueueDef, QueueId, QueueOptions,
-    Recall, Record, RecordFlags, Reply, Sequence, SessionId, SettingKey, SettingKind, Settlement,
-    SharedOptions, Span, Table, Take, Time, Token, TopologyChange, TransactOp, TransactionId,
-    TtlMs, Value, WindowId,
+    Annotations, Attach, AttachMode, Batch, BindingDef, ChangeLeases, Command, CommandError,
+    ConsumerId, Credit, Delivery, Destination, Encoding, EncodingId, Encodings, Enqueue,
+    EnqueueOptions, Enqueued, Event, ExchangeDef, ExchangeKind, LeaseChange, LeaseEnd, LeaseEpoch,
+    Lifetime, ManageOp, NO_TTL, Outcome, Publish, QueueDef, QueueId, QueueOptions, Recall, Record,
+    RecordFlags, Reply, Sequence, SessionId, SettingKey, SettingKind, Settlement, SharedOptions,
+    Span, Table, Take, Time, Token, TopologyChange, TransactOp, TransactionId, TtlMs, Value,
+    WindowId,
 };
 
 pub(super) use self::inputs::*;
@@ -234,14 +233,6 @@ impl Rig {
         self.seal();
         while self.commit_sealed() {}
         self.crash();
-    }
-
-    /// Disables a flag, as in an upgraded data directory.
-    pub(super) fn disable(&mut self, flag: Behaviour) {
-        self.open("the flag");
-        self.manage("the flag", ManageOp::Set { key: flag.key(), value: None });
-        self.close("the flag");
-        self.run();
     }
 
     pub(super) fn options(&self) -> DispatcherOptions {

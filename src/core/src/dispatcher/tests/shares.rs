@@ -1,6 +1,6 @@
 //! The client that exhausts a shared resource is limited first.
 
-use isthmus_model::{Behaviour, ClientProblem, Lifetime, QueueDef};
+use isthmus_model::{ClientProblem, Lifetime, QueueDef};
 
 use super::rig::*;
 use crate::MemoryLevel;
@@ -74,26 +74,20 @@ fn a_burst_for_a_healthy_subscriber_outlasts_smaller_stalled_backlogs() {
 
 #[test]
 fn a_clean_session_loses_its_queue_instead_of_single_messages() {
-    for is_enabled in [true, false] {
-        let mut rig = rig();
-        if !is_enabled {
-            rig.disable(Behaviour::FleetProtection);
-        }
-        let lifetime = Lifetime::Exclusive(rig.open("device"));
-        let queues =
-            ["large", "medium", "small", "least"].map(|it| format!("mqtt-subscription-{it}qos1"));
-        for (name, count) in queues.iter().zip([300, 36, 33, 30]) {
-            rig.declare("device", QueueDef { lifetime, ..queue(name) });
-            fill(&mut rig, name, count, durable);
-        }
-        for (level, deleted) in [(MemoryLevel::Low, 1), (MemoryLevel::Alarm, 2)] {
-            set_memory(&mut rig, level);
-            let exists = queues.each_ref().map(|name| rig.find_status(name).is_some());
-            assert_eq!(exists, [0, 1, 2, 3].map(|at| !is_enabled || at >= deleted), "{level:?}");
-        }
-        let expected = is_enabled.then_some(("queue_deleted", 336));
-        assert_eq!(rig.discarded(), Vec::from_iter(expected));
+    let mut rig = rig();
+    let lifetime = Lifetime::Exclusive(rig.open("device"));
+    let queues =
+        ["large", "medium", "small", "least"].map(|it| format!("mqtt-subscription-{it}qos1"));
+    for (name, count) in queues.iter().zip([300, 36, 33, 30]) {
+        rig.declare("device", QueueDef { lifetime, ..queue(name) });
+        fill(&mut rig, name, count, durable);
     }
+    for (level, deleted) in [(MemoryLevel::Low, 1), (MemoryLevel::Alarm, 2)] {
+        set_memory(&mut rig, level);
+        let exists = queues.each_ref().map(|name| rig.find_status(name).is_some());
+        assert_eq!(exists, [0, 1, 2, 3].map(|at| at >= deleted), "{level:?}");
+    }
+    assert_eq!(rig.discarded(), [("queue_deleted", 336)]);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use isthmus_model::stream::{self, Publisher, Start, StreamCommand, StreamOp};
 use isthmus_model::{
-    Attach, AttachMode, Behaviour, Command, ConsumerId, Credit, Event, ManageOp, Note, OpenSession,
-    Outcome, Overflow, QueueDef, Reply, SettingKind, Time, Value,
+    Attach, AttachMode, Command, ConsumerId, Credit, Event, Note, OpenSession, Outcome, Overflow,
+    QueueDef, Reply, SettingKind, Time, Value,
 };
 use proptest::prelude::*;
 
@@ -271,17 +271,11 @@ fn an_offset_that_a_session_has_noted_ends_with_it() {
 }
 
 #[test]
-fn an_ordinary_queue_refuses_an_offset_only_with_the_flag() {
+fn an_ordinary_queue_refuses_an_offset() {
     let mut rig = with_stream(&[]);
     rig.declare("c", queue("q"));
-    rig.disable(Behaviour::StreamArguments);
-    for (consumer, answer) in [(1, "done"), (2, "precondition")] {
-        rig.attach("c", Attach { queue: "q".into(), ..reading(consumer, Start::First, &[]) });
-        assert_eq!(rig.last_answer("c"), answer);
-        let (key, value) = (Behaviour::StreamArguments.key(), Some(Default::default()));
-        rig.manage("p", ManageOp::Set { key, value });
-        rig.run();
-    }
+    rig.attach("c", Attach { queue: "q".into(), ..reading(1, Start::First, &[]) });
+    assert_eq!(rig.last_answer("c"), "precondition");
 }
 
 #[test]

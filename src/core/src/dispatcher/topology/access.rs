@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Behaviour, Command, CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, ManageOp,
-    QueueId, SessionId, Token, TopologyChange,
+    Command, CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, ManageOp, QueueId,
+    SessionId, Token, TopologyChange,
 };
 
 use super::Catalog;
-use crate::Ledger;
 use crate::dispatcher::sessions::{Session, Sessions};
 use crate::topology::HOLDING_PREFIX;
 
@@ -36,31 +35,24 @@ impl Catalog {
     pub(crate) fn refuse_access(
         &self,
         sessions: &Sessions,
-        ledger: &Ledger,
         id: SessionId,
         command: &Command,
     ) -> Option<(Token, CommandError)> {
         let (token, name) = target_of(command)?;
         let session = sessions.get(id)?;
         let refusal = self.refuse_unreadable_topic(&session.vhost, name, command);
-        Some((token, refusal.or_else(|| self.refuse_foreign_subscription(ledger, session, name))?))
+        Some((token, refusal.or_else(|| self.refuse_foreign_subscription(session, name))?))
     }
 
     /// The refusal to use another user's JMS subscription as a queue. Sessions of the management API
     /// have no user, and pass.
-    fn refuse_foreign_subscription(
-        &self,
-        ledger: &Ledger,
-        session: &Session,
-        name: &str,
-    ) -> Option<CommandError> {
+    fn refuse_foreign_subscription(&self, session: &Session, name: &str) -> Option<CommandError> {
         if !name.starts_with(JMS_SUBSCRIPTION_PREFIX) || session.user.is_empty() {
             return None;
         }
         let queue = self.topology.queue(&session.vhost, name).ok()?;
         let owner = queue.def.arguments.get(JMS_SUBSCRIPTION_OWNER)?.as_str()?;
-        if *owner == *session.user || !ledger.settings().is_enabled(Behaviour::PrivateSubscriptions)
-        {
+        if *owner == *session.user {
             return None;
         }
         Some(CommandError::Refused(format!("subscription '{name}' belongs to another user")))

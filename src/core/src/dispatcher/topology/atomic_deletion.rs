@@ -1,20 +1,15 @@
 //! Makes the deletion of an exchange or a virtual host atomic, although it takes several entries.
 //!
 //! The first entry says that the deletion has begun. A new leader finishes it before it serves
-//! clients. Before format 4 the log cannot say so, and the whole deletion is one entry.
+//! clients.
 
 use std::sync::Arc;
 
 use super::TopologyEditor;
-use crate::{FORMAT_4, Fact, Ledger};
+use crate::Fact;
 
 /// About how many bytes [`Fact::Deleting`] has.
 const FACT_BYTES: u64 = 64;
-
-/// Whether a deletion may be spread over several entries.
-pub(crate) fn may_be_sliced(ledger: &Ledger) -> bool {
-    ledger.format() >= FORMAT_4
-}
 
 impl TopologyEditor<'_> {
     /// Logs that an exchange or a virtual host is partly deleted, unless it is gone or transient.

@@ -9,10 +9,10 @@ use isthmus_model::{
 };
 
 use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
+use crate::Fact;
 use crate::dispatcher::advisories::Change;
-use crate::dispatcher::turn::{check_format, check_nesting, check_newest};
+use crate::dispatcher::turn::check_nesting;
 use crate::topology::{Declared, TopicScope, TopologyError, has_filter};
-use crate::{Fact, Ledger};
 
 /// Bytes of a filter that are compiled in one step, about.
 const COMPILED_IN_A_STEP: usize = 64;
@@ -38,15 +38,9 @@ impl Declarations<'_> {
         false
     }
 
-    /// Refuses a filter or a mark that is wrong, or that another leader would ignore.
-    fn check_rule(
-        &self,
-        ledger: &Ledger,
-        vhost: &str,
-        def: &BindingDef,
-    ) -> Result<(), CommandError> {
+    /// Refuses a filter or a mark that is wrong.
+    fn check_rule(&self, vhost: &str, def: &BindingDef) -> Result<(), CommandError> {
         if let Some(scope) = TopicScope::of(def) {
-            check_format(ledger, crate::FORMAT_5, "bindings of wildcard virtual topics")?;
             scope.check()?;
         }
         let mark = def.arguments.get(MARK);
@@ -63,17 +57,8 @@ impl Declarations<'_> {
             let text = format!("bindings of an {} exchange cannot have filters", kind.name());
             return Err(CommandError::Precondition(text));
         }
-        let is_durable = self.catalog.topology.is_durable(vhost, def)?;
-        if mark.is_some() || is_durable {
-            check_newest(ledger, "filters on bindings")?;
-        }
         let filter = self.turn.options.filters.compile(kind, &def.arguments);
-        if filter.map_err(CommandError::Precondition)?.is_some_and(|f| f.needs_format_4())
-            && is_durable
-        {
-            check_format(ledger, crate::FORMAT_4, "selectors with ActiveMQ's extensions")?;
-        }
-        Ok(())
+        filter.map(drop).map_err(CommandError::Precondition)
     }
 
     fn check_destination(&self, id: SessionId, def: &BindingDef) -> Result<(), CommandError> {
@@ -101,7 +86,6 @@ impl Declarations<'_> {
     /// Adds a binding.
     pub(crate) fn add_binding(
         &mut self,
-        ledger: &Ledger,
         id: SessionId,
         vhost: &Arc<str>,
         def: BindingDef,
@@ -109,10 +93,10 @@ impl Declarations<'_> {
         check_nesting(&def.arguments)?;
         self.check_destination(id, &def)?;
         if &*def.source == presence::EXCHANGE {
-            self.declare_exchange_of_events(ledger, vhost, presence::EXCHANGE)?;
+            self.declare_exchange_of_events(vhost, presence::EXCHANGE)?;
         }
-        self.ensure_event_exchange(ledger, vhost, &def.source)?;
-        self.check_rule(ledger, vhost, &def)?;
+        self.ensure_event_exchange(vhost, &def.source)?;
+        self.check_rule(vhost, &def)?;
         let declared = self.catalog.topology.bind(vhost, &def)?;
         self.topology_editor().replace_binding_by_name(vhost, &def);
         self.stats.advisories.note_binding(vhost, &def, Change::Bound);
@@ -126,7 +110,6 @@ impl Declarations<'_> {
     /// Creates `amq.rabbitmq.event` when a client first names it.
     pub(crate) fn ensure_event_exchange(
         &mut self,
-        ledger: &Ledger,
         vhost: &Arc<str>,
         name: &str,
     ) -> Result<(), CommandError> {
@@ -139,17 +122,15 @@ impl Declarations<'_> {
             )));
         }
         self.stats.events.is_watched = true;
-        self.declare_exchange_of_events(ledger, vhost, name)
+        self.declare_exchange_of_events(vhost, name)
     }
 
     /// It is in the log, so that bindings of durable queues survive a failover.
     fn declare_exchange_of_events(
         &mut self,
-        ledger: &Ledger,
         vhost: &Arc<str>,
         name: &str,
     ) -> Result<(), CommandError> {
-        check_format(ledger, crate::FORMAT_5, "subscriptions to events")?;
         let def = ExchangeDef {
             name: name.into(),
             kind: ExchangeKind::Topic,

@@ -6,20 +6,20 @@ use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::internal::{GENERATED_PREFIX, is_direct_reply};
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
-    Behaviour, CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId,
-    REPLY_QUEUE_PREFIX, Reply, SessionId, SettingKey, SettingKind, Table,
+    CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId, REPLY_QUEUE_PREFIX,
+    Reply, SessionId, SettingKey, SettingKind, Table,
 };
 
 use super::editor::holding_queue_of;
 use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::check_attributes;
-use crate::dispatcher::turn::{check_format, check_nesting};
+use crate::dispatcher::turn::check_nesting;
 use crate::topology::{
     Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
     is_relaxed_match, is_service_queue,
 };
-use crate::{FORMAT_4, Fact, Ledger};
+use crate::{Fact, Ledger};
 
 /// Who gives a queue its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,18 +28,14 @@ pub(crate) enum Declarer {
     Broker,
 }
 
-/// Refuses a stream that would not be permanent, or that some members of the cluster cannot store.
-pub(super) fn check_stream(
-    ledger: &Ledger,
-    def: &QueueDef,
-    by: Declarer,
-) -> Result<(), CommandError> {
+/// Refuses a stream that would not be permanent.
+pub(super) fn check_stream(def: &QueueDef, by: Declarer) -> Result<(), CommandError> {
     let is_temporary = by == Declarer::Broker && !def.name.starts_with(SERVICE_STREAM_PREFIX);
     if is_temporary || def.lifetime != Lifetime::Durable || def.auto_delete {
         let text = "a temporary queue or a subscription cannot be a stream";
         return Err(CommandError::Precondition(text.to_owned()));
     }
-    check_format(ledger, FORMAT_4, "streams")
+    Ok(())
 }
 
 /// A mesh's proxy for replies gives way to its client, which has reconnected to this member.
@@ -72,7 +68,7 @@ impl Declarations<'_> {
     ) -> Result<Reply, CommandError> {
         check_nesting(&def.arguments)?;
         if def.is_stream() {
-            check_stream(ledger, &def, by)?;
+            check_stream(&def, by)?;
         }
         let namesake = self.catalog.topology.queue(vhost, &def.name).ok();
         let is_replaced = |old: &&QueueEntry| {
@@ -84,10 +80,7 @@ impl Declarations<'_> {
         if self.catalog.topology.queue(vhost, &def.name).is_err() {
             self.check_queue_limit(ledger, vhost, &def.name, 1)?;
             let is_permanent = def.lifetime == Lifetime::Durable && !def.auto_delete;
-            if self.turn.is_enabled(Behaviour::JmsDeadLetters)
-                && &*def.name == DEAD_LETTER_QUEUE
-                && !is_permanent
-            {
+            if &*def.name == DEAD_LETTER_QUEUE && !is_permanent {
                 return Err(CommandError::Precondition(format!(
                     "queue '{DEAD_LETTER_QUEUE}' holds persistent dead letters: declare it as \
                      durable, and neither exclusive nor auto-delete"
@@ -155,9 +148,7 @@ impl Declarations<'_> {
         if declared == Declared::New {
             self.catalog.apply_exchange_policy(vhost, &def.name);
             // The mesh's reply routes must not outlive their leader.
-            if self.turn.is_enabled(Behaviour::NonDurableExchanges)
-                && purpose(&def.arguments) != Some(MESH)
-            {
+            if purpose(&def.arguments) != Some(MESH) {
                 self.catalog.topology.mark_stored(vhost, &def.name);
             }
         }
@@ -197,7 +188,7 @@ impl Declarations<'_> {
         mut def: QueueDef,
         attributes: Table,
     ) -> Result<Reply, CommandError> {
-        check_attributes(ledger, &attributes)?;
+        check_attributes(&attributes)?;
         if def.is_stream() && !attributes.is_empty() {
             let text = format!("stream '{}' cannot have the attributes of a queue", def.name);
             return Err(CommandError::Precondition(text));
@@ -279,7 +270,7 @@ impl Declarations<'_> {
             consumers: queue.consumers.len() as u32,
             arguments: queue.def.arguments.clone(),
             options: Box::new(queue.options().clone()),
-            jms_dead_letters: queue.has_jms_dead_letters(self.turn),
+            jms_dead_letters: true,
         })))
     }
 

@@ -8,12 +8,11 @@ use isthmus_model::{
     TopologyChange,
 };
 
-use super::atomic_deletion::may_be_sliced;
 use super::{DECLARATION_BYTES, Declarations, Definition, TopologyEditor};
+use crate::Fact;
 use crate::dispatcher::turn::Effect;
 use crate::policy::is_quorum;
 use crate::topology::{Removed, TopologyError, holding_queue};
-use crate::{Fact, Ledger};
 
 /// Steps that the deletion of a queue counts for.
 const DELETION_STEPS: u64 = 3;
@@ -90,10 +89,8 @@ impl TopologyEditor<'_> {
     /// be deleted at once instead.
     pub(crate) fn begin_deletion(&mut self, id: QueueId) -> bool {
         // If the leader fails meanwhile, the next one must finish the deletion, or the queue would stay
-        // with some bindings missing. Where the log cannot say so yet, all goes in one entry.
-        let is_durable = self.queues.get(id).is_some_and(|queue| queue.is_durable());
-        let has_more =
-            (!is_durable || self.turn.logs_attributes()) && self.unbind_some_of_queue(id);
+        // with some bindings missing.
+        let has_more = self.unbind_some_of_queue(id);
         if has_more && self.catalog.dying.insert(id) {
             self.queues.log_dying(self.turn, id);
         }
@@ -248,7 +245,6 @@ impl Declarations<'_> {
     /// whether it is to be asked again.
     pub(crate) fn unbind_some(
         &mut self,
-        ledger: &Ledger,
         id: SessionId,
         vhost: &Arc<str>,
         change: &TopologyChange,
@@ -259,8 +255,7 @@ impl Declarations<'_> {
         let name = match &end {
             Destination::Queue(name) => name,
             Destination::Exchange(name) => {
-                let has_more =
-                    may_be_sliced(ledger) && self.topology_editor().unbind_some_of(vhost, &end);
+                let has_more = self.topology_editor().unbind_some_of(vhost, &end);
                 if has_more {
                     self.topology_editor().log_deleting(vhost, Some(Arc::clone(name)));
                     let def = self.catalog.topology.exchange(vhost, name).ok().cloned();

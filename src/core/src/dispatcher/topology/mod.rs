@@ -40,7 +40,6 @@ use crate::Ledger;
 use crate::policy::Policies;
 use crate::topology::{Topology, TopologyError};
 
-pub(crate) use self::atomic_deletion::may_be_sliced;
 pub(crate) use self::declarations::Declarer;
 pub(crate) use self::definitions::is_of_definitions;
 pub use self::definitions::{AuditStamp, Definition, DefinitionChange, DeletedMessages};

@@ -200,12 +200,6 @@ impl Catalog {
         self.policy_round.next.push(Change::Policy(changed));
     }
 
-    /// Applies the policies again if a behaviour flag has changed what they do.
-    pub(crate) fn follow_flags(&mut self, ledger: &Ledger) {
-        let vhosts = self.policies.follow_flags(ledger.settings());
-        self.policy_round.next.extend(vhosts.into_iter().map(Change::Vhost));
-    }
-
     /// Forgets the policies of a deleted virtual host; there may be a new one of its name.
     pub(crate) fn forget_policies(&mut self, vhost: &Arc<str>) {
         self.policies.forget_vhost(vhost);

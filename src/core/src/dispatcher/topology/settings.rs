@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use isthmus_model::block::{BlockExpiry, BlockKind, BlockTarget};
+use isthmus_model::block::BlockTarget;
 use isthmus_model::federation::MeshScope;
 use isthmus_model::internal::Internal;
 use isthmus_model::{
-    Behaviour, CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply,
-    SessionId, SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value, stream,
+    CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply, SessionId,
+    SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value, stream,
 };
 
 use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
-use crate::dispatcher::turn::{
-    Effect, check_format, check_kind, check_nesting, check_password_hash, check_permission,
-    check_policy, check_query,
-};
+use crate::dispatcher::turn::{Effect, check_nesting};
 use crate::policy::{Policy, TopicMoves, is_quorum};
 use crate::{Fact, Ledger};
 
@@ -40,7 +37,7 @@ impl Declarations<'_> {
         key: SettingKey,
         value: Option<Arc<Table>>,
     ) {
-        let result = self.check_setting(ledger, &key, value.as_deref()).map(|()| {
+        let result = self.check_setting(&key, value.as_deref()).map(|()| {
             let is_policy = matches!(key.kind, SettingKind::Policy | SettingKind::OperatorPolicy);
             if key.kind == SettingKind::Topic && value.is_none() {
                 self.stats.forget_topic(&key);
@@ -59,29 +56,19 @@ impl Declarations<'_> {
         self.sessions.answer_committed(self.turn, session, token, result);
     }
 
-    fn check_setting(
-        &self,
-        ledger: &Ledger,
-        key: &SettingKey,
-        value: Option<&Table>,
-    ) -> Result<(), CommandError> {
-        check_kind(ledger, key.kind)?;
+    fn check_setting(&self, key: &SettingKey, value: Option<&Table>) -> Result<(), CommandError> {
         if key.kind.is_of_vhost() && !self.catalog.has_vhost(&key.vhost) {
             return Err(CommandError::NotFound(format!("vhost '{}' not found", key.vhost)));
         }
         if key.kind == SettingKind::ShardMap {
             return Err(CommandError::Refused("shards are changed by stream commands".to_owned()));
         }
+        if key.kind == SettingKind::Behaviour {
+            return Err(CommandError::Refused("only an upgrade changes this setting".to_owned()));
+        }
         let Some(value) = value else { return Ok(()) };
         if let Some(target) = BlockTarget::of(key) {
             target.check(value).map_err(CommandError::Invalid)?;
-            // An older leader would admit the client, or ignore the expiry.
-            if target.kind == BlockKind::Certificate && BlockExpiry::of(value).0.is_none() {
-                check_format(ledger, crate::FORMAT_5, "blocked devices")?;
-            } else {
-                let what = "a block by client ID, user or address, or with an expiry,";
-                check_format(ledger, crate::FORMAT_6, what)?;
-            }
         }
         check_nesting(value)?;
         match key.kind {
@@ -89,18 +76,9 @@ impl Declarations<'_> {
                 let policy = Policy::check_stream_keys(value)
                     .and_then(|()| Policy::parse(key.kind, value))
                     .map_err(|error| CommandError::Invalid(error.to_string()))?;
-                policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)?;
-                check_policy(ledger, key.kind, &policy)
-            }
-            SettingKind::Permission | SettingKind::TopicPermission => {
-                check_permission(ledger, key.kind, value)
+                policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),
-            SettingKind::Behaviour => Behaviour::named(&key.name).map_or(Ok(()), |flag| {
-                check_format(ledger, flag.format(), &format!("the flag {}", flag.name()))
-            }),
-            SettingKind::ComponentParameter => check_query(ledger, key, value),
-            SettingKind::User => check_password_hash(ledger, value),
             SettingKind::VhostLimit => {
                 let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());
                 match ["max-queues", "max-connections"].into_iter().find(|name| !is_number(name)) {
@@ -111,10 +89,7 @@ impl Declarations<'_> {
                 }
             }
             SettingKind::VhostProperties => match value.get(VHOST_QUEUE_TYPE).map(Value::as_str) {
-                None | Some(Some("classic" | "quorum")) => Ok(()),
-                Some(Some("stream")) => {
-                    check_format(ledger, crate::FORMAT_5, "the default queue type stream")
-                }
+                None | Some(Some("classic" | "quorum" | "stream")) => Ok(()),
                 Some(_) => {
                     let text = format!("'{VHOST_QUEUE_TYPE}' must be classic, quorum or stream");
                     Err(CommandError::Invalid(text))

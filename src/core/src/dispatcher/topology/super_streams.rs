@@ -279,7 +279,7 @@ impl Declarations<'_> {
         if !def.is_stream() {
             return precondition("the partitions of a super stream must be streams");
         }
-        super::declarations::check_stream(ledger, def, Declarer::Client)?;
+        super::declarations::check_stream(def, Declarer::Client)?;
         crate::dedup::DedupOptions::of(&def.arguments).or_else(precondition)?;
         let mut names = BTreeSet::new();
         for Partition { stream, routing_key } in partitions {
@@ -321,6 +321,6 @@ impl Declarations<'_> {
             routing_key,
             arguments: Table(vec![(PARTITION_ORDER.to_owned(), Value::Int(order))]),
         };
-        self.add_binding(ledger, session, vhost, binding).map(drop)
+        self.add_binding(session, vhost, binding).map(drop)
     }
 }

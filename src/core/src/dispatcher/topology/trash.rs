@@ -11,9 +11,9 @@ use isthmus_model::{CommandError, QueueId, Reply, Sequence, SessionId, Table, Va
 use super::{Catalog, Declarations, TopologyEditor};
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::{Queue, QueueEffect, TRASH_RECORD};
-use crate::dispatcher::turn::{Turn, check_format, check_nesting};
+use crate::dispatcher::turn::{Turn, check_nesting};
 use crate::policy::durable_queue;
-use crate::{FORMAT_6, Fact, Ledger};
+use crate::{Fact, Ledger};
 
 /// The field that the dispatcher adds to a record: the name of the queue.
 const QUEUE: &str = "queue";
@@ -117,11 +117,9 @@ impl TopologyEditor<'_> {
 impl Declarations<'_> {
     pub(crate) fn use_trash(
         &mut self,
-        ledger: &Ledger,
         session: SessionId,
         record: Table,
     ) -> Result<Reply, CommandError> {
-        check_format(ledger, FORMAT_6, "the trash")?;
         check_nesting(&Table(vec![(TRASH_RECORD.to_owned(), Value::Map(record.clone()))]))?;
         self.catalog.trash_records.insert(session, record);
         Ok(Reply::Ok)

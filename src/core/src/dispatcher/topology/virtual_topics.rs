@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
 use isthmus_model::{
-    Behaviour, BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
+    BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
     TopologyChange, Value, attributes,
 };
 
@@ -121,9 +121,7 @@ impl TopologyEditor<'_> {
     /// Binds a new queue to the virtual topic of its policy, or else, if `by_name`, of its name.
     pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, by_name: bool) {
         let Some(queue) = self.queues.get(id) else { return };
-        let by_name = queue
-            .topic_by_name()
-            .filter(|_| by_name && self.turn.is_enabled(Behaviour::VirtualTopicQueues));
+        let by_name = queue.topic_by_name().filter(|_| by_name);
         let mut bindings = self.catalog.bindings_by_policy(queue);
         if let (None, Some(topic)) = (queue.topic_by_policy(), by_name) {
             bindings.push(binding(&queue.def.name, topic, BY_NAME));

@@ -304,7 +304,7 @@ impl Coordinator<'_> {
     fn need_pages_of(&mut self, ledger: &Ledger, id: SessionId, tx: TransactionId) -> Need {
         let Ok(transaction) = self.sessions.transaction(id, tx) else { return Need::Here };
         let settlements = std::mem::take(&mut transaction.settlements);
-        let need = self.queues.need_pages(self.turn, ledger, &settlements);
+        let need = self.queues.need_pages(ledger, &settlements);
         if let Ok(transaction) = self.sessions.transaction(id, tx) {
             transaction.settlements = settlements;
         }

@@ -17,7 +17,6 @@ use super::local::Transaction;
 use super::memory::{Reservation, TransactionMemory};
 use crate::branches::{Branch, Consumed};
 use crate::dispatcher::queues::{Checkout, IN_DOUBT};
-use crate::dispatcher::turn::check_newest;
 use crate::leases::LeasedRun;
 use crate::{Fact, Ledger};
 
@@ -308,7 +307,7 @@ impl Coordinator<'_> {
         let open = self.transactions.two_phase.take_open(key)?;
         let mut checked = self.check_work(ledger, id, key, &open.work);
         if is_stored && !open.work.is_empty() {
-            checked = checked.and_then(|()| self.check_storable(ledger, key, &open.work));
+            checked = checked.and_then(|()| self.check_storable(key, &open.work));
         }
         if let Err(error) = checked {
             self.roll_back_open(ledger, id, open);
@@ -317,13 +316,7 @@ impl Coordinator<'_> {
         Ok(open.work)
     }
 
-    fn check_storable(
-        &self,
-        ledger: &Ledger,
-        key: &BranchKey,
-        work: &Transaction,
-    ) -> Result<(), CommandError> {
-        check_newest(ledger, "prepared transactions")?;
+    fn check_storable(&self, key: &BranchKey, work: &Transaction) -> Result<(), CommandError> {
         let before =
             self.transactions.two_phase.stored_bytes.get(&owner(key)).copied().unwrap_or(0);
         if before + Branch::bytes_of(work.batches(), work.settlements.len()) <= STORED_BYTES_MAX {

@@ -12,8 +12,7 @@ mod shares;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, Behaviour, Behaviours, BindingFilters, Calendar, CronZone, Encodings, FilterContext,
-    LeaseEpoch, Time,
+    Batch, BindingFilters, Calendar, CronZone, Encodings, FilterContext, LeaseEpoch, Time,
 };
 
 use self::budget::Budget;
@@ -22,10 +21,7 @@ use crate::filtering::{Chance, Readers, Routed};
 use crate::{HandoverOptions, Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
-pub(crate) use self::formats::{
-    check_encoding, check_exchange, check_format, check_kind, check_leases, check_nesting,
-    check_newest, check_password_hash, check_permission, check_policy, check_query, storable,
-};
+pub(crate) use self::formats::check_nesting;
 pub use self::move_budget::SPACE_REPORT_DELAY;
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 pub(crate) use self::shares::Holder;
@@ -44,7 +40,6 @@ pub(crate) struct Turn {
     pub(crate) proposals: Proposals,
     /// The format of the log.
     format: u32,
-    behaviours: Behaviours,
     move_budget: MoveBudget,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
@@ -69,7 +64,6 @@ impl Turn {
             budget: Budget::default(),
             proposals: Proposals::default(),
             format: ledger.format(),
-            behaviours: ledger.settings().behaviours(),
             move_budget: MoveBudget::default(),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
@@ -80,20 +74,9 @@ impl Turn {
         }
     }
 
-    /// Reads the format and the behaviour flags.
+    /// Reads the format of the log.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
-        (self.format, self.behaviours) = (ledger.format(), ledger.settings().behaviours());
-    }
-
-    #[inline]
-    pub(crate) fn is_enabled(&self, flag: Behaviour) -> bool {
-        self.behaviours.contains(flag)
-    }
-
-    /// Whether offline MQTT sessions collect no QoS 0 messages.
-    #[inline]
-    pub(crate) fn drops_offline_qos0(&self) -> bool {
-        !self.options.queues_offline_qos0 && self.is_enabled(Behaviour::MqttOfflineQos0)
+        self.format = ledger.format();
     }
 
     /// The epoch of deliveries that are made now.
@@ -177,8 +160,7 @@ impl Turn {
 
     /// What filters know of a message that arrived at this log time.
     pub(crate) fn filter_context(&self, arrived_at: Time) -> FilterContext {
-        let arrived_at = self.calendar.to_unix(arrived_at);
-        FilterContext { typed_selectors: self.is_enabled(Behaviour::TypedSelectors), arrived_at }
+        FilterContext { arrived_at: self.calendar.to_unix(arrived_at), ..FilterContext::default() }
     }
 }
 
@@ -225,7 +207,7 @@ pub struct DispatcherOptions {
     pub own_exchange: Option<&'static str>,
     /// The virtual host of `amq.rabbitmq.event`, if that exchange is enabled.
     pub event_vhost: Option<&'static str>,
-    /// Whether offline MQTT sessions collect QoS 0 messages despite [`Behaviour::MqttOfflineQos0`].
+    /// Whether offline MQTT sessions collect QoS 0 messages.
     pub queues_offline_qos0: bool,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,

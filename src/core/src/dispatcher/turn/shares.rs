@@ -1,7 +1,5 @@
 //! How much memory one client or user may take from the others (ADR 54).
 
-use isthmus_model::Behaviour;
-
 use super::Turn;
 
 /// How short the node is of memory.
@@ -52,9 +50,6 @@ pub(crate) enum Holder {
 impl Turn {
     /// The memory that one holder may take for one purpose.
     pub(crate) fn memory_share(&self, holder: Holder) -> u64 {
-        if !self.is_enabled(Behaviour::FleetProtection) {
-            return u64::MAX;
-        }
         let share = match holder {
             Holder::Client => self.options.shares.memory_bytes / 4,
             Holder::User => self.options.shares.memory_bytes / 3,
@@ -64,6 +59,6 @@ impl Turn {
 
     /// Whether the clients that use the most memory are being limited.
     pub(crate) fn limits_clients(&self) -> bool {
-        self.memory_level != MemoryLevel::Normal && self.is_enabled(Behaviour::FleetProtection)
+        self.memory_level != MemoryLevel::Normal
     }
 }

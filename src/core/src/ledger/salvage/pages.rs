@@ -12,7 +12,7 @@ use crate::paging::{
     UnwrittenPage, WrittenRun,
 };
 use crate::stream::ReadError;
-use crate::{FORMAT_5, Fact, MessageRun, PagingScope, Part, codec};
+use crate::{Fact, MessageRun, PagingScope, Part, codec};
 
 /// The page files of a damaged directory.
 pub trait DamagedPages {
@@ -191,7 +191,7 @@ impl Salvage {
 
     /// Whether new pages should share their bodies.
     pub fn has_copies(&self) -> bool {
-        self.ledger.format() >= FORMAT_5 && (self.ledger.shares_bodies() || !self.reader.is_empty())
+        self.ledger.shares_bodies() || !self.reader.is_empty()
     }
 
     /// Refers to a new page.

@@ -35,7 +35,6 @@ impl Parser<'_> {
             }
         };
         self.at += 2;
-        self.is_extended = true;
         let call = self.deeper(arguments)?;
         self.expect(&Token::Sign(")"), ") after the last argument")?;
         Ok(call)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::internal::TRASH_PREFIX;
 use isthmus_model::{
-    Batch, Behaviour, DeathReason, DiscardReason, Outcome, QueueDef, QueueId, Sequence, SettingKey,
+    Batch, DeathReason, DiscardReason, Outcome, QueueDef, QueueId, Sequence, SettingKey,
     SettingKind, Table,
 };
 
@@ -101,15 +101,13 @@ pub(super) struct Books {
     pub(super) accounts: BTreeMap<QueueId, Account>,
     policies: BTreeMap<&'static str, Vec<PolicyPeriod>>,
     fan_outs: Vec<Arc<FanOut>>,
-    spares_backlog: bool,
     pub(super) term: Term,
     pub(super) exits: BTreeSet<String>,
 }
 
 impl Books {
     pub(super) fn new(rig: &Rig) -> Books {
-        let spares_backlog = rig.ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog);
-        let mut books = Books { spares_backlog, ..Books::default() };
+        let mut books = Books::default();
         QUEUES.iter().for_each(|name| books.set_policy(rig, name, None, Limits::default()));
         books
     }
@@ -297,8 +295,7 @@ impl Books {
         now_ms: u64,
     ) -> bool {
         let own = account.limits;
-        let spares = reason == DeathReason::Expired && self.spares_backlog;
-        let until_ms = if spares { copy.arrived_ms } else { now_ms };
+        let until_ms = if reason == DeathReason::Expired { copy.arrived_ms } else { now_ms };
         let exceeds = |limit: Option<u64>, value: u64| limit.is_some_and(|limit| value > limit);
         self.policies_of(account, copy.since_ms, until_ms).iter().any(|policy| {
             [policy, &own].iter().any(|limits| match reason {

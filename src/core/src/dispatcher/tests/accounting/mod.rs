@@ -13,9 +13,7 @@ mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isthmus_model::{
-    Behaviour, ConsumerId, Event, ExchangeDef, ExchangeKind, Reply, SessionId, Token,
-};
+use isthmus_model::{ConsumerId, Event, ExchangeDef, ExchangeKind, Reply, SessionId, Token};
 use isthmus_test_support::seeds::{Announce, seeds};
 
 use self::books::Books;
@@ -62,10 +60,6 @@ impl World {
             watermark_window: random.pick(&[1, 3, 256]),
             ..HandoverOptions::default()
         });
-        let disabled_percent = random.pick(&[0, 0, 50, 100]);
-        for flag in Behaviour::ALL.iter().filter(|_| random.percent(disabled_percent)) {
-            rig.disable(*flag);
-        }
         rig.open("setup");
         rig.declare_exchange("setup", exchange("all", ExchangeKind::Fanout));
         let later = ExchangeDef { delayed: true, ..exchange("later", ExchangeKind::Direct) };

@@ -173,8 +173,7 @@ fn a_subscription_to_an_unsupported_advisory_is_listed_while_it_exists() {
 }
 
 #[test]
-fn a_limit_for_subscribers_needs_format_5_and_access_to_all_their_topics() {
+fn a_limit_for_subscribers_needs_access_to_all_their_topics() {
     let policy = Policy::parse(SettingKind::Policy, &pending_limit()).unwrap();
-    assert!(policy.needs_format_5);
     assert!(policy.policymaker_needs().contains(&Need::read_everything("pending-message-limit")));
 }

@@ -1,7 +1,7 @@
 //! Queues that are deleted when they are empty, and queues of virtual topics.
 
 use isthmus_model::jms::TOPIC_REFUSED;
-use isthmus_model::{Attach, Behaviour, Command, Outcome, TransactionId, TwoPhaseOp, Xid};
+use isthmus_model::{Attach, Command, Outcome, TransactionId, TwoPhaseOp, Xid};
 
 use super::*;
 
@@ -115,7 +115,6 @@ fn a_queue_that_could_pass_messages_on_is_not_bound_by_name() {
 #[test]
 fn a_policy_binds_old_and_new_queues_while_it_applies() {
     let mut rig = with_policy("^other", &IDLE, &["G.old.t", "G.wild.#"]);
-    rig.disable(Behaviour::VirtualTopicWildcards);
     set(&mut rig, "virtual", policy("^G\\.", &[("virtual-topic-prefix", text("G.*."))]));
     rig.declare("anna", queue("G.new.t"));
     publish_to(&mut rig, "t");
@@ -124,5 +123,5 @@ fn a_policy_binds_old_and_new_queues_while_it_applies() {
     rig.set("anna", SettingKind::Policy, "virtual", None);
     rig.run();
     publish_to(&mut rig, "t");
-    assert_eq!(["G.old.t", "G.new.t", "G.wild.#"].map(|name| rig.counts(name).0), [2, 2, 0]);
+    assert_eq!(["G.old.t", "G.new.t", "G.wild.#"].map(|name| rig.counts(name).0), [2, 2, 2]);
 }

@@ -77,13 +77,3 @@ fn wrong_values_are_refused_by_the_name_of_their_key() {
         assert!(why.starts_with(&format!("'{key}' ")), "{why}");
     }
 }
-
-#[test]
-fn new_keys_wait_for_format_4() {
-    let table = policy("a", &[("last-value-queue", Value::Bool(true))]);
-    let policy = Policy::parse(SettingKind::Policy, &table).unwrap();
-    let check =
-        |ledger| crate::dispatcher::turn::check_policy(ledger, SettingKind::Policy, &policy);
-    let (old, new) = (crate::Ledger::new(), Rig::new().ledger);
-    assert!(check(&old).is_err() && check(&new).is_ok());
-}

@@ -203,3 +203,10 @@ pub(crate) fn getting(consumer: u64, queue: &str) -> Attach {
     let credit = Credit::Explicit { credit: 1, drain: true, deadline: Time(0) };
     Attach { credit, look: true, ..consuming(consumer, queue) }
 }
+
+/// A non-durable exchange of the mesh. Unlike those of applications, it is not in the log.
+pub(crate) fn unstored(mut def: ExchangeDef) -> ExchangeDef {
+    use isthmus_model::federation::{MESH, PURPOSE};
+    def.arguments.0.push((PURPOSE.to_owned(), Value::String(MESH.to_owned())));
+    ExchangeDef { durable: false, ..def }
+}
