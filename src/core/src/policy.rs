@@ -43,7 +43,7 @@ pub use self::needs::{Need, Subject};
 use self::queue_types::SkippedTypes;
 pub use self::retry::{Retry, RetryType};
 pub use self::topic_moves::{CopiedQueues, Subscribed, TopicMoves};
-pub use isthmus_pattern::{NameSet, Names};
+pub use isthmus_pattern::{NameSet, Names, escape};
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
@@ -494,6 +494,11 @@ impl Policy {
     /// A key that the type of this queue does not support.
     pub fn unsupported_key(&self, def: &QueueDef) -> Option<&'static str> {
         self.skipped_types.key_for(def)
+    }
+
+    /// The same for all quorum queues, or for all classic ones.
+    pub fn unsupported_by(&self, is_quorum: bool) -> Option<&'static str> {
+        self.skipped_types.key_of_type(is_quorum)
     }
 
     /// Whether it applies to a queue, unless the type or the purpose of the queue exempts it.

@@ -45,7 +45,11 @@ impl SkippedTypes {
 
     /// The key for which the type of this queue is skipped.
     pub(super) fn key_for(self, def: &QueueDef) -> Option<&'static str> {
-        if is_quorum(def) { self.quorum } else { self.classic }.filter(|_| !def.is_stream())
+        self.key_of_type(is_quorum(def)).filter(|_| !def.is_stream())
+    }
+
+    pub(super) fn key_of_type(self, is_quorum: bool) -> Option<&'static str> {
+        if is_quorum { self.quorum } else { self.classic }
     }
 
     /// Streams and the buffers of links have their own rules.

@@ -20,6 +20,7 @@ use thiserror::Error;
 pub use self::coverage::NameSet;
 pub use self::literals::Literals;
 pub use self::names::Names;
+pub use regex::escape;
 
 /// The largest compiled pattern in bytes, so that a mistake in a pattern cannot exhaust the memory.
 const BYTES_MAX: usize = 1 << 20;
