@@ -5,8 +5,8 @@
 //! the message, so that a failure loses both or neither. The ledger builds its windows from these
 //! facts alone, and applies no time or size limit itself.
 //!
-//! A window has a maximum number of keys. The oldest is forgotten first. A queue can instead compare
-//! with the messages that it holds: see `dispatcher/queues/queued_keys.rs`.
+//! A window has a maximum number of keys. The oldest is forgotten first. A queue without cache
+//! arguments instead compares with the messages that it holds: see `dispatcher/queues/queued_keys.rs`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -132,6 +132,11 @@ impl DedupWindow {
         let until = |key| self.keys.get(key).map(|seen: &Seen| (*key, seen.until));
         self.order.values().filter_map(until)
     }
+}
+
+/// Whether arguments give the size or the TTL of a window.
+pub(crate) fn declares_cache(arguments: &Table) -> bool {
+    arguments.get("x-cache-size").or(arguments.get(TTL)).is_some()
 }
 
 /// How an exchange or a queue deduplicates, as its declaration says.

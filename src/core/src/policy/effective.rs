@@ -34,6 +34,7 @@ use super::{
     UNLIMITED, is_quorum, milliseconds,
 };
 use crate::Settings;
+use crate::dedup::declares_cache;
 
 /// The argument that [`attributes::DELIVERY_LIMIT`] stands for.
 const DELIVERY_LIMIT_ARGUMENT: &str = "x-delivery-limit";
@@ -153,6 +154,13 @@ impl Effective {
     /// What its policy says about deduplication.
     pub(crate) fn dedup(&self) -> DedupKeys {
         self.definition().map(|definition| definition.dedup).unwrap_or_default()
+    }
+
+    /// Whether `x-message-deduplication` in a queue's arguments holds keys only while their messages
+    /// are queued, because neither the arguments nor the policy ask for anything else.
+    pub fn deduplicates_by_default(&self, def: &QueueDef) -> bool {
+        let DedupKeys { is_enabled, size, ttl_ms } = self.dedup();
+        (is_enabled, size, ttl_ms) == (None, None, None) && !declares_cache(&def.arguments)
     }
 
     /// What its policy says, without the operator policy.

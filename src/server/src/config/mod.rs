@@ -388,8 +388,8 @@ settings! {
         /// Whether clients may redeclare an existing quorum queue as a classic queue, as with
         /// RabbitMQ's relaxed_checks_on_redeclaration.
         relaxed_quorum_redeclaration: bool = false;
-        /// Whether a queue with x-message-deduplication holds a key exactly while its message is in
-        /// the queue, as with RabbitMQ's plugin. Otherwise it caches recent keys.
+        /// Whether queues with x-cache-size or x-cache-ttl ignore them, as with RabbitMQ's plugin. Like
+        /// other queues with x-message-deduplication, they then hold a key only while it is queued.
         deduplicate_while_queued: bool = false;
         /// The largest frame before login. It must hold the password, which may be an access token.
         initial_frame_bytes_max: ByteSize = "8 KiB", range("4 KiB"..="128 KiB");

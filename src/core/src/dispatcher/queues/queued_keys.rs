@@ -107,7 +107,9 @@ impl Queues {
         // Invalid arguments are refused earlier, but an older log may hold some.
         let declared = DedupOptions::of(&queue.def.arguments).ok().flatten();
         let policy = queue.policies().dedup();
-        let by_argument = declared.is_some() && turn.options.deduplicates_while_queued;
+        let by_argument = declared.is_some()
+            && (turn.options.deduplicates_while_queued
+                || queue.policies().deduplicates_by_default(&queue.def));
         let holds_keys = policy.is_enabled.unwrap_or(by_argument) && queue.stream().is_none();
         if !holds_keys && queue.queued_keys().is_some() {
             queue.rare_mut().queued_keys = None;

@@ -15,7 +15,6 @@ fn unique(def: QueueDef) -> QueueDef {
 
 fn rig_with(def: QueueDef) -> Rig {
     let mut rig = Rig::new();
-    rig.deduplicate_while_queued();
     rig.open_amqp091("anna");
     rig.declare("anna", def);
     rig.run();
@@ -236,4 +235,25 @@ fn a_dead_letter_is_never_dropped_and_holds_its_key() {
     assert!(!accepts(&mut rig, job("a")));
     assert_eq!(rig.drain("q"), ["a"]);
     assert!(accepts(&mut rig, job("a")));
+}
+
+#[test]
+fn cache_arguments_select_a_cache_unless_the_setting_ignores_them() {
+    for key in ["x-cache-size", "x-cache-ttl"] {
+        for (by_policy, is_ignored) in [(false, false), (true, false), (false, true)] {
+            let (mut def, cache) = (unique(queue("q")), [(key, Value::Int(1000))]);
+            def.arguments.merge(&table(if by_policy { &[] } else { &cache }));
+            let mut rig = rig_with(def);
+            set_policy(&mut rig, if by_policy { &cache } else { &[] });
+            if is_ignored {
+                rig.deduplicate_while_queued();
+            }
+            assert!(accepts(&mut rig, job("a")));
+            assert_eq!(rig.drain("q"), ["a"]);
+            rig.open("carl");
+            rig.publish("carl", [job("a")]);
+            rig.run();
+            assert_eq!(rig.counts("q").0, u64::from(is_ignored), "{key} {by_policy}");
+        }
+    }
 }

@@ -193,7 +193,7 @@ impl Rig {
         self.crash();
     }
 
-    /// A new term begins in which queues deduplicate as with RabbitMQ's plugin.
+    /// A new term begins in which queues ignore cache arguments, as with RabbitMQ's plugin.
     pub(super) fn deduplicate_while_queued(&mut self) {
         self.options.deduplicates_while_queued = true;
         self.crash();

@@ -196,7 +196,7 @@ pub struct DispatcherOptions {
     pub transaction_bytes_max: u64,
     /// Whether a quorum queue can be redeclared as a classic one.
     pub relaxes_redeclaration: bool,
-    /// Whether `x-message-deduplication` compares with the messages in a queue, instead of a cache.
+    /// Whether queues with cache arguments also compare with their messages, instead of a cache.
     pub deduplicates_while_queued: bool,
     /// The time zone of cron schedules.
     pub cron_zone: CronZone,
