@@ -42,14 +42,6 @@ public class Streams extends Jms {
         expect(consumer, "b");
     }
 
-    public void withoutTheFlagOptionsArePartOfTheName() throws Exception {
-        ask("disable");
-        Session session = declared("a");
-        send(session, stream(";offset=first"), "b");
-        expect(session.createConsumer(stream(";offset=first")), "b");
-        equal(List.of("a"), browse(session, stream(""), null));
-    }
-
     public void invalidOptionsAreRefused() throws Exception {
         Session session = declared();
         send(session, stream(".queue"), "stays");

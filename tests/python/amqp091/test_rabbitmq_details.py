@@ -119,31 +119,26 @@ def test_recover_keeps_what_an_open_transaction_acknowledges(
     assert get_all(channel, queue) == expected
 
 
-@pytest.mark.parametrize("has_flag", [True, False])
-def test_a_consumer_timeout_closes_the_channel(own_isthmus: Broker, has_flag: bool) -> None:
-    api(own_isthmus, "behaviours/client-defaults", {"enabled": has_flag}, "PUT")
+def test_a_consumer_timeout_closes_the_channel(own_isthmus: Broker) -> None:
     channel = confirming(own_isthmus)
     channel.queue_declare("jobs", arguments={"x-consumer-timeout": 200})
     channel.basic_publish("", "jobs", b"slow")
     worker = channel.connection.channel()
     worker.basic_consume("jobs", lambda *_: None)
-    if has_flag:
-        with channel_closes(406, "timed out"):
-            worker.start_consuming()
-    else:
+    with channel_closes(406, "timed out"):
         worker.start_consuming()
-        assert worker.is_open
     eventually(lambda: message_count(channel, "jobs") == 1)
 
 
-@pytest.mark.parametrize("by", ["setting", "policy"])
+@pytest.mark.parametrize("by", ["default", "setting", "policy"])
 def test_a_key_is_held_while_its_message_is_queued(tmp_path: Path, by: str) -> None:
     settings = {"amqp.deduplicate_while_queued": str(by == "setting").lower()}
     with Broker(tmp_path / "data", settings) as broker:
         if by == "policy":
             api(broker, "policies/%2F/unique", {"pattern": "^jobs$", "definition": UNIQUE}, "PUT")
         channel = confirming(broker)
-        channel.queue_declare("jobs", durable=True, arguments=UNIQUE if by == "setting" else {})
+        arguments = {"default": UNIQUE, "setting": UNIQUE | {"x-cache-size": 10}, "policy": {}}
+        channel.queue_declare("jobs", durable=True, arguments=arguments[by])
         assert [is_confirmed(channel, key) for key in "aba"] == [True, True, False]
         for restart in (broker.stop, broker.kill):
             restart()
@@ -188,15 +183,13 @@ def test_a_hyphen_after_a_class_escape_is_a_literal(own_isthmus: Broker) -> None
         channel.queue_declare("a,b")
 
 
-@pytest.mark.parametrize("has_flag", [True, False])
-def test_the_default_of_durable_in_the_api(own_isthmus: Broker, has_flag: bool) -> None:
-    api(own_isthmus, "behaviours/rabbitmq-semantics", {"enabled": has_flag}, "PUT")
+def test_the_default_of_durable_in_the_api(own_isthmus: Broker) -> None:
     channel = confirming(own_isthmus)
     api(own_isthmus, "exchanges/%2F/plain", {"type": "direct"}, "PUT")
-    channel.exchange_declare("plain", durable=not has_flag)
+    channel.exchange_declare("plain", durable=False)
     channel.queue_declare("existing", durable=True)
     for queue, body, is_durable in [
-        ("plain", {}, not has_flag),
+        ("plain", {}, False),
         ("existing", {}, True),
         ("quorum", {"arguments": QUORUM}, True),
         ("sqs", {"attributes": {"DelaySeconds": 1}}, True),
@@ -204,7 +197,7 @@ def test_the_default_of_durable_in_the_api(own_isthmus: Broker, has_flag: bool) 
     ]:
         api(own_isthmus, f"queues/%2F/{queue}", body, "PUT")
         assert api(own_isthmus, f"queues/%2F/{queue}")["durable"] == is_durable, queue
-    channel.queue_declare("plain", durable=not has_flag)
+    channel.queue_declare("plain", durable=False)
 
 
 def test_direct_reply_to_is_exempt_from_the_queue_limit(own_isthmus: Broker) -> None:

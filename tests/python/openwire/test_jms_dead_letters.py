@@ -25,10 +25,6 @@ def now_ms():
     return int(time.time() * 1000)
 
 
-def disable(broker):
-    api(broker, "PUT", "behaviours/jms-dead-letters", {"enabled": False})
-
-
 def dead_letters(broker):
     with connect(broker.ports["amqp"]) as client:
         return client.bodies(client.receiver(DLQ))
@@ -82,10 +78,7 @@ def test_expiry_follows_the_publisher(own_isthmus):
         assert each.properties["originalExpiration"] == pytest.approx(now_ms(), abs=60_000)
 
 
-@pytest.mark.parametrize("enabled", [True, False])
-def test_poison_survives_a_missing_dead_letter_target(own_isthmus, enabled):
-    if not enabled:
-        disable(own_isthmus)
+def test_poison_survives_a_missing_dead_letter_target(own_isthmus):
     for queue, exchange in [("no-queue", ""), ("no-exchange", "missing")]:
         definition = {"dead-letter-exchange": exchange, "dead-letter-routing-key": f"DLQ.{queue}"}
         policy = {"pattern": queue, "definition": definition}
@@ -97,24 +90,7 @@ def test_poison_survives_a_missing_dead_letter_target(own_isthmus, enabled):
 def test_a_consumer_needs_no_permission_for_the_dead_letter_queue(own_isthmus):
     permit(own_isthmus, "reader", configure="^$", write="^$")
     poison(own_isthmus, "q", wire.Message(b"moved"), "reader")
-    disable(own_isthmus)
-    with pytest.raises(wire.Refused, match="stays in queue"):
-        poison(own_isthmus, "q", wire.Message(b"stays"), "reader")
     assert dead_letters(own_isthmus) == [b"moved"]
-    with connect(own_isthmus.ports["amqp"]) as client:
-        assert client.bodies(client.receiver("q")) == [b"stays"]
-
-
-def test_without_the_flag_only_openwire_poison_is_moved(own_isthmus):
-    disable(own_isthmus)
-    poison(own_isthmus, "q", wire.Message(b"transient", persistent=False))
-    with connect(own_isthmus.ports["amqp"]) as client:
-        client.put("brief", Message("expired", durable=True, ttl=0.001))
-        give_up(client, "q", "rejected", "rejected")
-        give_up(client, "q", "stays", "modified", **UNDELIVERABLE)
-        assert client.bodies(client.receiver("q")) == ["stays"]
-    expect(own_isthmus, expired=1, rejected=1)
-    assert dead_letters(own_isthmus) == [b"transient"]
 
 
 def test_a_delay_postpones_the_expiry_time(isthmus, name):

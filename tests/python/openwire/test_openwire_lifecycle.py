@@ -174,20 +174,14 @@ def test_only_typed_strings_differ_from_numbers(broker: Broker, name: str) -> No
     with login(broker) as client, Stomp(broker.ports["stomp"]) as stomp:
         client.send(name, Message(b"jms", properties={"code": "5"}))
         stomp.request("SEND", b"stomp", destination=f"/queue/{name}", code=5)
-        both = [b"jms", sized(b"stomp")]
-        assert browse(broker, name, "code = 5") == both[1:]
+        assert browse(broker, name, "code = 5") == [sized(b"stomp")]
         assert browse(broker, name, "no_convert_string_expressions:code = 5") == []
         stomp.subscribe(f"/queue/{name}", browser="true", selector="code = 5")
         assert [stomp.read("MESSAGE").body for _ in range(2)] == [b"jms", b"stomp"]
         client.consume(f"topic://{name}", selector="code = 5")
         client.send(f"topic://{name}", Message(b"typed", properties={"code": "5"}))
-        api(broker, "PUT", "behaviours/typed-selectors", {"enabled": False})
-        try:
-            assert browse(broker, name, "code = 5") == both
-            client.send(f"topic://{name}", Message(b"untyped", properties={"code": "5"}))
-            assert client.receive().content == b"untyped"
-        finally:
-            api(broker, "PUT", "behaviours/typed-selectors", {"enabled": True})
+        client.send(f"topic://{name}", Message(b"number", properties={"code": 5}))
+        assert client.receive().content == b"number"
 
 
 def test_no_idle_connections_are_allowed_with_a_limit_of_zero(tmp_path: Path) -> None:

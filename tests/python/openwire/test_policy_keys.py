@@ -90,8 +90,7 @@ def test_the_route_and_the_cli_know_forwarding(broker: Broker) -> None:
         api(broker, "PUT", "policies/%2F/wrong", wrong)
 
 
-def test_a_dead_letter_queue_works_without_the_flag_and_is_reported(own_isthmus: Broker) -> None:
-    api(own_isthmus, "PUT", "behaviours/jms-dead-letters", {"enabled": False})
+def test_a_dead_letter_queue_is_reported(own_isthmus: Broker) -> None:
     api(own_isthmus, "PUT", "policies/%2F/p", policy(".*", {"dead-letter-queue": "DLQ.{queue}"}))
     with wire.OpenWire(own_isthmus.ports["any"]).login() as client:
         client.send("q", wire.Message(b"poison"))
@@ -180,15 +179,6 @@ def test_a_virtual_topic_is_collected_for_those_who_may_read_it(broker: Broker) 
         _, answer = as_user(broker, "bert", "POST", f"queues/%2F/{queue}/get", get)
         assert "collects the topic" in answer["reason"]
         assert bodies(broker, queue)[-1:] == [b"published"]
-
-
-def test_without_its_flag_a_virtual_topic_waits_for_a_consumer(own_isthmus: Broker) -> None:
-    api(own_isthmus, "PUT", "behaviours/virtual-topic-queues", {"enabled": False})
-    queue = "Consumer.A.VirtualTopic.T"
-    with wire.OpenWire(own_isthmus.ports["any"]).login() as client:
-        client.send(queue, wire.Message(b"direct"))
-        client.send("topic://VirtualTopic.T", wire.Message(b"published"))
-    assert bodies(own_isthmus, queue) == [b"direct"]
 
 
 def test_a_creator_without_access_to_a_virtual_topic_collects_nothing(broker: Broker) -> None:

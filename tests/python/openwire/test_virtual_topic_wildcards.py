@@ -46,8 +46,6 @@ def test_a_wildcard_collects_only_the_topics_of_current_policies(broker):
     api(broker, "POST", "definitions", api(broker, "GET", "definitions")[1])
     api(broker, "DELETE", "policies/%2F/paid")
     assert collected(broker, "Sub.a.>") == ["alerts"]
-    api(broker, "PUT", "behaviours/virtual-topic-wildcards", {"enabled": False})
-    assert collected(broker, "Sub.a.>") == []
 
 
 def test_every_jms_protocol_gets_the_messages(broker):
@@ -64,13 +62,11 @@ def test_every_jms_protocol_gets_the_messages(broker):
     amqp.hang_up()
 
 
-def test_no_queue_is_created_without_a_policy_a_permission_or_the_flag(broker):
+def test_no_queue_is_created_without_a_policy_or_a_permission(broker):
     subscribe(broker, "Other.a.>")
     permit(broker, "dora", read=r"^Sub\.dora\.")
     with pytest.raises(wire.Refused, match=r"Sub\.a\.>"):
         subscribe(broker, "Sub.a.>", "dora")
-    api(broker, "PUT", "behaviours/virtual-topic-wildcards", {"enabled": False})
-    subscribe(broker, "Sub.a.>")
     assert api(broker, "GET", "queues/%2F")[1] == []
 
 

@@ -37,18 +37,16 @@ def test_policies_raise_a_streams_size_limit(stream_peer, name, argument, policy
 
 
 @pytest.mark.isthmus_only
-def test_without_the_flag_the_smaller_retention_applies(own_isthmus):
+def test_a_policy_overrides_a_shorter_age(own_isthmus):
     def age():
         return api(own_isthmus, "GET", "streams/%2F/s")[1]["max_age_seconds"]
 
     arguments = {"x-queue-type": "stream", "x-max-age": "1h"}
     api(own_isthmus, "PUT", "queues/%2F/s", {"durable": True, "arguments": arguments})
     set_policy(own_isthmus, "s", {"max-age": "2h"})
-    for enabled, seconds in ((False, 3600), (True, 7200)):
-        api(own_isthmus, "PUT", "behaviours/stream-policy-retention", {"enabled": enabled})
-        eventually(lambda seconds=seconds: age() == seconds)
-        own_isthmus.restart()
-        assert age() == seconds
+    eventually(lambda: age() == 7200)
+    own_isthmus.restart()
+    assert age() == 7200
 
 
 @pytest.mark.parametrize(

@@ -398,15 +398,6 @@ def test_jms_clients_send_read_and_browse(jms, stream, name):
 
 
 @pytest.mark.isthmus_only
-def test_without_the_flag_options_are_part_of_the_name(stream_peer, stream, name, disable_stream_flag):
-    disable_stream_flag()
-    with connect(stream_peer.ports["amqp"]) as client:
-        address = f"{name};offset=first"
-        assert client.send(client.sender(name), Message("stream")) == "accepted"
-        assert client.send(client.sender(address), Message("queue")) == "accepted"
-        assert [each.message.body for each in client.drain(client.receiver(address))] == ["queue"]
-
-
 @pytest.mark.isthmus_only
 def test_queues_do_not_accept_the_options_of_streams(client, name):
     with pytest.raises(Refused, match="need an existing stream"):

@@ -6,7 +6,6 @@ import pytest
 
 from broker import Broker
 from rawstream import Chunk, Code, RawStream, sized, string
-from test_mqtt import api
 
 # The stretch without a match is larger than a connection's outbox.
 VALUES = ["north", "south", "east", "west"] * 2000 + ["north"] * 11_999 + ["west"]
@@ -42,10 +41,3 @@ def test_a_filter_costs_no_further_credits(filled: Broker) -> None:
     got = [(at, int(body)) for c in chunks for at, body in enumerate(c.messages, c.offset)]
     assert [pair for pair in got if VALUES[pair[0]] == "west"] == [(at, at) for at in WANTED]
     assert {VALUES[int(chunk.messages[end])] for chunk in chunks for end in (0, -1)} == {"west"}
-
-
-def test_without_the_flag_only_matches_are_sent(filled: Broker) -> None:
-    api(filled, "PUT", "behaviours/stream-chunk-filters", {"enabled": False})
-    chunks = replay(filled, {"filter.0": "west"}, WANTED[19])
-    api(filled, "PUT", "behaviours/stream-chunk-filters", {"enabled": True})
-    assert [int(body) for chunk in chunks for body in chunk.messages] == WANTED[:20]

@@ -4,7 +4,6 @@ import os
 import random
 import time
 
-import pika
 import pytest
 
 from broker import Broker
@@ -12,9 +11,7 @@ from cluster import Cluster
 from helpers import PATIENCE_S, eventually
 from streamload import SMALL, SMALL_CLUSTER, Load, append, body, declare, page_bytes, replay
 from test_cluster_catch_up import last_sent
-from test_management import ask
 from test_stream_storage import verify
-from test_upgrade import install, old_binary, upgrade  # noqa: F401 (fixture)
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 NODE_KILLS = 100 if SOAK else 3
@@ -123,26 +120,3 @@ def test_a_standby_gets_what_it_lacks_and_a_new_node_everything(tmp_path):
         cluster.transfer(empty.number)
         assert replay(empty, "s") == dict(enumerate(sent))
         assert_undamaged(cluster.running)
-
-
-@pytest.mark.parametrize("old_format", [3], scope="module")
-def test_streams_are_refused_until_all_nodes_are_upgraded(tmp_path, old_binary):  # noqa: F811
-    cluster, sent = Cluster(tmp_path), []
-    try:
-        cluster.lay_out()
-        install(cluster.nodes[1], old_binary)
-        cluster.heal()
-        cluster.wait_for_guest()
-        with pytest.raises(pika.exceptions.AMQPError, match="streams .* every node of the cluster"):
-            declare(cluster.transfer(2), "s")
-        stream = {"name": "s", "vhost": "/", "arguments": {"x-queue-type": "stream"}}
-        imported = ask(cluster.leader(), "POST", "definitions", {"queues": [stream]})
-        assert [one["code"] for one in imported.json["left_out"]] == ["not_yet"]
-        upgrade(cluster, 1)
-        cluster.wait_for_format()
-        declare(cluster.leader(), "s")
-        append(cluster.leader(), "s", sent, 1)
-        assert replay(lead(cluster, cluster.nodes[1]), "s") == dict(enumerate(sent))
-    finally:
-        print(cluster.logs())
-        cluster.close()

@@ -89,14 +89,6 @@ def test_a_replay_is_in_order_and_continues_with_new_messages(port, stream, vers
 
 
 @only_isthmus
-def test_without_the_flag_a_replay_filter_is_an_ordinary_one(port, stream, disable_stream_flag):
-    publish(port, stream, [0])
-    disable_stream_flag()
-    with Mqtt(port) as client:
-        assert client.subscribe("$replay/now") == client.subscribe(f"$replay/first/{stream}") == 1
-        assert client.receives_nothing()
-
-
 @only_isthmus
 @pytest.mark.parametrize(("start", "first"), [
     ("last", 2), ("next", 3), ("1", 1), ("1h", 0), ("2001-01-01T00:00:00%2B01:00", 0),
