@@ -19,8 +19,6 @@ use crate::leases::Lease;
 use crate::paging::{CopiedRun, IndexRef, Over, Page, PageKey};
 use crate::stream::StreamChange;
 
-pub(crate) use self::format::exchange_format;
-
 /// One log entry's contents: atomic, the facts in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogEntry {

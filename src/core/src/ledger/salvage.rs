@@ -108,7 +108,7 @@ impl Salvage {
     /// those that were consumed.
     pub fn lose_checkpoint(&mut self, pages: &mut dyn DamagedPages) {
         self.is_checkpoint_lost = true;
-        self.use_newest_format();
+        self.assume_format_6();
         self.end_checkpoint();
         self.adopt_pages(pages);
     }
@@ -139,7 +139,7 @@ impl Salvage {
     /// One or more log entries are missing here.
     pub fn skip_entries(&mut self) {
         self.log_gaps += 1;
-        self.use_newest_format();
+        self.assume_format_6();
     }
 
     /// Applies the next intact entry after the checkpoint.
@@ -163,8 +163,10 @@ impl Salvage {
         self.is_checkpoint_lost || self.log_gaps > 0
     }
 
-    fn use_newest_format(&mut self) {
-        self.ledger.newest_format().iter().for_each(|fact| self.ledger.apply_fact(fact));
+    /// The switch to a format may have been lost. Format 7 is left to the next start, which must
+    /// convert older definitions first.
+    fn assume_format_6(&mut self) {
+        self.ledger.switch_to(super::FORMAT_6).iter().for_each(|fact| self.ledger.apply_fact(fact));
     }
 
     /// Applies a fact whose preconditions may have been lost.

@@ -43,7 +43,7 @@ impl Salvage {
         write: WriteSegment<'_, E>,
     ) -> Result<(), E> {
         // Earlier formats have no gaps.
-        self.use_newest_format();
+        self.assume_format_6();
         for id in self.ids(true) {
             self.rewrite_stream(id, page_bytes, pages, write)?;
         }
