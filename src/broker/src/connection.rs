@@ -27,9 +27,7 @@ use isthmus_contract::{
 use isthmus_core::Settings;
 use isthmus_model::advisory::REPORTS;
 use isthmus_model::presence::Disconnect;
-use isthmus_model::{
-    Behaviour, CommandError, Encodings, SHARED_BODY_DIVISOR, SessionId, Time, Token,
-};
+use isthmus_model::{CommandError, Encodings, SHARED_BODY_DIVISOR, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
 use tokio::sync::watch;
@@ -594,9 +592,7 @@ impl Connection {
         let Common { encodings, checks_subscriptions, .. } = *self.common;
         // Topics follow Mosquitto and ActiveMQ. Only RabbitMQ has other exchanges.
         let checks_subscriptions = checks_subscriptions
-            || binds_beyond_topics(&command)
-                && self.session.topic_subscriber().is_none()
-                && self.common.settings.borrow().is_enabled(Behaviour::ExchangeSubscriptions);
+            || binds_beyond_topics(&command) && self.session.topic_subscriber().is_none();
         let checked = match blocked {
             Some(refused) => crate::access::Checked::refused(refused),
             None => check(&mut **access, &mut self.owned, encodings, checks_subscriptions, command),

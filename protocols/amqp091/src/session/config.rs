@@ -29,9 +29,6 @@ pub struct SessionConfig {
     pub close_timeout: Duration,
     /// Whether the client has shown a certificate that was verified, so that EXTERNAL is offered.
     pub has_certificate: bool,
-    /// Whether a consumer timeout closes the channel, instead of cancelling the consumer
-    /// (`Behaviour::ClientDefaults`).
-    pub closes_on_timeout: bool,
     /// The names of reply queues are made from it. It must be unpredictable and unique to this
     /// session.
     pub name_secret: u128,
@@ -60,7 +57,6 @@ impl SessionConfig {
             handshake_timeout: Duration::from_secs(10),
             close_timeout: Duration::from_secs(10),
             has_certificate: false,
-            closes_on_timeout: true,
             name_secret: 0,
             encodings: Encodings(&[]),
             product: Arc::from("Isthmus"),

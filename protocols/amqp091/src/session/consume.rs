@@ -265,7 +265,7 @@ impl Amqp091Session {
         let told = self.peer.cancel_notify && current;
         self.forget_consumer(consumer);
         // Many frameworks consume again after a channel error, but ignore `basic.cancel`.
-        if current && reason == DetachReason::TimedOut && (self.config.closes_on_timeout || !told) {
+        if current && reason == DetachReason::TimedOut {
             let text = format!(
                 "delivery acknowledgement on channel {number} timed out. Acknowledge sooner, or \
                  raise the consumer timeout of consumer '{tag}' or its queue"

@@ -67,13 +67,6 @@ pub struct SessionConfig {
     /// Client identifiers for clients without one are made from it. It must be unpredictable and
     /// unique to this session.
     pub name_secret: u128,
-    /// Whether `$replay/` filters read streams (`Behaviour::StreamArguments`).
-    pub replays: bool,
-    /// Whether unreleased QoS 2 publishes are stored with a digest, which needs data format 6.
-    pub stores_digests: bool,
-    /// `Behaviour::ClientDefaults`: all MQTT 3 clients have the QoS 2 limit of bridges, and a client
-    /// is disconnected once its refused subscription is allowed.
-    pub has_client_defaults: bool,
     /// Set if another server serves the clients: its address (Server Reference of 5.0), empty if it
     /// is not known. Clients are redirected there.
     pub elsewhere: Option<Arc<str>>,
@@ -94,12 +87,6 @@ pub struct OwnConfig {
     pub allows_anonymous: bool,
     /// See [`SessionConfig::name_secret`].
     pub name_secret: u128,
-    /// See [`SessionConfig::replays`].
-    pub replays: bool,
-    /// See [`SessionConfig::stores_digests`].
-    pub stores_digests: bool,
-    /// See [`SessionConfig::has_client_defaults`].
-    pub has_client_defaults: bool,
 }
 
 impl OwnConfig {
@@ -111,21 +98,9 @@ impl OwnConfig {
             has_certificate,
             allows_anonymous,
             name_secret,
-            replays,
-            stores_digests,
-            has_client_defaults,
             ..
         } = *config;
-        OwnConfig {
-            id,
-            connect_timeout,
-            has_certificate,
-            allows_anonymous,
-            name_secret,
-            replays,
-            stores_digests,
-            has_client_defaults,
-        }
+        OwnConfig { id, connect_timeout, has_certificate, allows_anonymous, name_secret }
     }
 }
 
@@ -161,9 +136,6 @@ impl SessionConfig {
             allows_anonymous: false,
             anonymous_fallback: false,
             name_secret: 0,
-            replays: true,
-            stores_digests: true,
-            has_client_defaults: true,
             elsewhere: None,
             encodings: Encodings(&[]),
         }

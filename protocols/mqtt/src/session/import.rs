@@ -53,7 +53,7 @@ impl<'a> SessionImport<'a> {
     pub fn subscribe(&mut self, wanted: SubscriptionDescription) -> Result<(), &'static str> {
         let SubscriptionDescription { filter, qos, no_local, retain_as_published, id, .. } = wanted;
         let parsed = Filter::parse(&filter).map_err(|_| "invalid topic filter")?;
-        if parsed.group.is_some() || filter.starts_with("$replay/") {
+        if parsed.group.is_some() || super::replays::is_replay(&filter) {
             return Err("shared subscriptions and replays cannot be imported");
         }
         if id.is_some_and(|id| !(1..=SUBSCRIPTION_ID_MAX).contains(&id)) {

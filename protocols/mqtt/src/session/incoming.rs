@@ -23,12 +23,10 @@ use crate::fault::{Fault, Problem};
 const CHUNK_BYTES_MAX: usize = 1 << 30;
 
 /// What is known of a client's publishes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Incoming {
     /// Publishes of this connection that are not answered to the end (section 4.9).
     pub(super) outstanding: u32,
-    /// See [`super::SessionConfig::stores_digests`].
-    pub(super) stores_digests: bool,
     /// Once there is anything to know: most clients publish nothing, or with QoS 0.
     known: Option<Box<Known>>,
 }
@@ -58,10 +56,6 @@ fn digest(topic: &str, payload: &[u8]) -> Digest {
 }
 
 impl Incoming {
-    pub(super) fn new(stores_digests: bool) -> Incoming {
-        Incoming { outstanding: 0, stores_digests, known: None }
-    }
-
     fn known(&mut self) -> &mut Known {
         self.known.get_or_insert_default()
     }
@@ -264,8 +258,7 @@ impl MqttSession {
                 return false;
             }
             if qos == Qos::ExactlyOnce {
-                let is_stored = self.client.lasts && self.incoming.stores_digests;
-                let digest = is_stored.then(|| digest(topic, publish.payload));
+                let digest = self.client.lasts.then(|| digest(topic, publish.payload));
                 self.incoming
                     .known()
                     .received

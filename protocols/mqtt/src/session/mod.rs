@@ -104,10 +104,6 @@ pub struct MqttSession {
     pendings: Pendings,
     /// Whether the transaction was begun.
     has_begun: bool,
-    /// See [`SessionConfig::replays`].
-    has_replays: bool,
-    /// See [`SessionConfig::has_client_defaults`].
-    has_client_defaults: bool,
     incoming: Incoming,
     subscriptions: Subscriptions,
     /// Until the session is restored completely.
@@ -145,9 +141,7 @@ impl MqttSession {
             gathered: None,
             pendings: Pendings::default(),
             has_begun: false,
-            has_replays: own.replays,
-            has_client_defaults: own.has_client_defaults,
-            incoming: Incoming::new(own.stores_digests),
+            incoming: Incoming::default(),
             subscriptions: Subscriptions::default(),
             resuming: None,
             flights: Flights::beginning_at(own.name_secret as u16),

@@ -4,11 +4,11 @@
 //! |-|-|-|
 //! | `s` filter | options, and 4 bytes of Subscription Identifier if it has one | a subscription |
 //! | `q` lane | | a durable queue of its own |
-//! | `p` packet identifier | its [`Digest`], from format 6 | a QoS 2 publish of the client is taken, and not released |
+//! | `p` packet identifier | its [`Digest`], or empty in old data | a QoS 2 publish of the client is taken, and not released |
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
-//! | `v` filter | | from format 6: the subscription is suspended, and its binding is removed |
+//! | `v` filter | | the subscription is suspended, and its binding is removed |
 //! | `u` | | the session is imported, and its client has not connected yet |
 //! | `import` | | the progress of that import, which only the importer reads |
 //! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |

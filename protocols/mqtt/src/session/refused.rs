@@ -12,7 +12,7 @@ use isthmus_model::{Action, ClientProblem, Time, Use};
 use super::MqttSession;
 use super::connect::Phase;
 use super::notes::Options;
-use super::replays::Source;
+use super::replays::{Source, is_replay};
 use super::resume::Resuming;
 use super::suspended::RETRY_INTERVAL;
 use crate::ReasonCode;
@@ -95,7 +95,7 @@ impl MqttSession {
     }
 
     fn permission_for(&self, text: &str) -> Option<Use> {
-        if self.is_replay(text) {
+        if is_replay(text) {
             return Some(Use::Queue(Action::Read, Source::parse(text)?.stream));
         }
         let filter = Filter::parse(text).ok()?.filter;
@@ -107,7 +107,7 @@ impl MqttSession {
         let refused = self.resuming.as_mut().and_then(|it| it.refused.by_filter.get_mut(text));
         let Some(wanted) = refused else { return };
         wanted.has_failed |= result.is_err();
-        if result.is_err() || !wanted.has_failed || !self.has_client_defaults {
+        if result.is_err() || !wanted.has_failed {
             return self.report(ClientProblem::Suspended, text);
         }
         // A client that has dropped its handler would discard the messages of the whole group.

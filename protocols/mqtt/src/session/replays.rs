@@ -24,6 +24,11 @@ const PREFIX: &str = "$replay/";
 /// Set in the consumer ids of replays, which keeps them apart from those of lanes and groups.
 const CONSUMER_BIT: u64 = 1 << 48;
 
+/// Whether a topic filter asks for a replay.
+pub(super) fn is_replay(filter: &str) -> bool {
+    filter.starts_with(PREFIX)
+}
+
 /// Whether a consumer is, or was, that of a replay.
 pub(super) fn is_replay_consumer(consumer: ConsumerId) -> bool {
     consumer.0 & CONSUMER_BIT != 0
@@ -185,11 +190,6 @@ impl Replays {
 }
 
 impl MqttSession {
-    /// Whether a topic filter asks for a replay.
-    pub(super) fn is_replay(&self, filter: &str) -> bool {
-        self.has_replays && filter.starts_with(PREFIX)
-    }
-
     pub(super) fn is_established(&self, consumer: ConsumerId) -> bool {
         self.subscriptions.replays.get(consumer).is_some_and(|replay| replay.is_established)
     }

@@ -16,6 +16,7 @@ use super::connect::Phase;
 use super::lanes::Lane;
 use super::notes::{self, Options, StoredNote};
 use super::refused::Refused;
+use super::replays::is_replay;
 use super::subscribe::is_without_system;
 use super::suspended::Suspended;
 use crate::ReasonCode;
@@ -61,7 +62,7 @@ impl MqttSession {
         for note in notes {
             match notes::read(note) {
                 Some(StoredNote::Lane(lane)) => lanes.push(lane),
-                Some(StoredNote::Subscription(filter, options)) if self.is_replay(filter) => {
+                Some(StoredNote::Subscription(filter, options)) if is_replay(filter) => {
                     self.resume_replay(filter, options);
                 }
                 Some(StoredNote::Subscription(filter, options)) => {

@@ -17,7 +17,7 @@ use super::filters::Filters;
 use super::gather::reason_of;
 use super::lanes::{Lane, WINDOW};
 use super::notes::{self, Options};
-use super::replays::{Replays, Source};
+use super::replays::{Replays, Source, is_replay};
 use super::shared::{Shared, queue_of};
 use crate::ReasonCode;
 use crate::codec::topic::Filter;
@@ -193,7 +193,7 @@ impl MqttSession {
         for (index, subscription) in subscriptions.enumerate() {
             self.forget_refused(subscription.filter);
             let reason = match self.check_subscription(&subscription) {
-                Ok(filter) if self.is_replay(filter.filter) => {
+                Ok(filter) if is_replay(filter.filter) => {
                     // A stored offset cannot say which messages the client has had exactly once.
                     let qos = subscription.qos.min(Qos::AtLeastOnce);
                     let options = Options { qos, ..Options::of(&subscription, id) };
@@ -233,7 +233,7 @@ impl MqttSession {
     ) -> Result<Filter<'a>, ReasonCode> {
         let filter =
             Filter::parse(subscription.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
-        if self.is_replay(filter.filter) {
+        if is_replay(filter.filter) {
             Source::parse(filter.filter).ok_or(ReasonCode::TOPIC_FILTER_INVALID)?;
             if filter.group.is_some() {
                 return Err(ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);

@@ -13,6 +13,7 @@ use isthmus_model::{ClientProblem, Time};
 use super::MqttSession;
 use super::connect::Phase;
 use super::notes::{self, Options};
+use super::replays::is_replay;
 use super::resume::Resuming;
 use super::shared::queue_of;
 use crate::codec::topic::Filter;
@@ -66,7 +67,7 @@ impl MqttSession {
         let (Phase::Running, Some(resuming)) = (&self.phase, &mut self.resuming) else { return };
         resuming.suspended.retry_at = self.now + RETRY_INTERVAL;
         for (text, options) in resuming.suspended.by_filter.clone() {
-            if self.is_replay(&text) {
+            if is_replay(&text) {
                 self.take_suspended(&text);
                 if let Some(consumer) = self.subscriptions.replays.consumer_of(&text) {
                     self.restart_replay(consumer);
@@ -123,9 +124,7 @@ impl MqttSession {
             return;
         }
         self.suspend(filter, options);
-        let has_format_6 = self.incoming.stores_digests;
-        if has_format_6
-            && options.lane().is_acknowledged()
+        if options.lane().is_acknowledged()
             && self.resuming.get_or_insert_default().suspended.noted.insert(filter.into())
         {
             self.gathered.get_or_insert_default().notes.push(notes::suspended(filter, true));

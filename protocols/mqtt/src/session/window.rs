@@ -66,9 +66,9 @@ impl MqttSession {
         self.quota() > 0
     }
 
-    /// Not every bridge announces itself.
+    /// It applies to all MQTT 3 clients, because not every bridge announces itself.
     pub(super) fn has_qos2_limit(&self) -> bool {
-        self.version() != Version::V5 && (self.has_client_defaults || self.peer.is_bridge)
+        self.version() != Version::V5
     }
 
     fn is_at_qos2_limit(&self) -> bool {

@@ -144,7 +144,9 @@ pub enum Scopes {
 }
 
 impl Scopes {
-    pub(crate) fn each(&self) -> Vec<&str> {
+    /// The single scopes.
+    #[must_use]
+    pub fn each(&self) -> Vec<&str> {
         match self {
             Self::Text(text) => text.split_whitespace().collect(),
             Self::List(list) => list.iter().map(String::as_str).collect(),
@@ -154,7 +156,8 @@ impl Scopes {
 
 impl Config {
     /// The prefix of scopes for this broker.
-    pub(crate) fn prefix(&self) -> String {
+    #[must_use]
+    pub fn prefix(&self) -> String {
         match (&self.scope_prefix, &self.resource_server_id) {
             (Some(prefix), _) => prefix.clone(),
             (None, Some(id)) => format!("{id}."),

@@ -163,14 +163,14 @@ impl Grant {
     }
 
     /// Whether a single scope grants writing to everything in the virtual host, with any routing
-    /// key. With `needs_key`, it must have a pattern for routing keys.
+    /// key.
     #[must_use]
-    pub fn writes_everything(&self, vhost: &str, needs_key: bool) -> bool {
+    pub fn writes_everything(&self, vhost: &str) -> bool {
         self.permissions.iter().any(|each| {
             each.permission == Permission::Write
                 && each.vhost.matches(vhost, vhost)
                 && each.name.matches_all()
-                && each.routing_key.as_ref().map_or(!needs_key, VhostPattern::matches_all)
+                && each.routing_key.as_ref().is_some_and(VhostPattern::matches_all)
         })
     }
 

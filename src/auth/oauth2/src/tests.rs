@@ -121,7 +121,7 @@ async fn scopes_without_a_routing_key_are_distinguished() {
     let allows = |exchange, key| grant.allows_topic(Permission::Write, "/", exchange, key);
     assert!(allows("events", "own.a") && !allows("events", "other"));
     assert!(grant.allows_without_key(Permission::Write, "/", "jobs"));
-    assert!(grant.writes_everything("/", false) && !grant.writes_everything("/", true));
+    assert!(!grant.writes_everything("/"));
 }
 
 #[tokio::test]

@@ -207,10 +207,7 @@ impl isthmus_broker::Access for Access {
 
     fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
         self.refresh();
-        // Filters are newer than the flag, so no deployment relies on bypassing them.
-        let has_filters = self.grant(Action::Write, Resource::Exchange(exchange)).is_some();
         match key {
-            _ if !self.seen.checks_forwarding && !has_filters => Ok(()),
             Some(key) => self.check_topic(Action::Write, exchange, key),
             None if self.seen.covers_keys(&self.user, &self.vhost, Action::Write, exchange, "") => {
                 Ok(())

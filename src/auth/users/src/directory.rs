@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use arc_swap::ArcSwap;
 use isthmus_broker::ExchangeKinds;
 use isthmus_model::block::{BlockExpiry, BlockKind, BlockTarget};
-use isthmus_model::{Behaviour, SettingKey, SettingKind, Table};
+use isthmus_model::{SettingKey, SettingKind, Table};
 use rpds::HashTrieMapSync;
 
 use crate::devices::is_one_level;
@@ -32,10 +32,6 @@ pub struct Directory {
     access_keys: HashTrieMapSync<Arc<str>, Arc<StoredAccessKey>>,
     identities: HashTrieMapSync<Arc<str>, Arc<Identity>>,
     roles: HashTrieMapSync<VhostAndUser, Arc<Role>>,
-    /// Whether [`Behaviour::ForwardingPermissions`] is enabled.
-    pub(crate) checks_forwarding: bool,
-    /// Whether [`Behaviour::OauthRoutingKeys`] is enabled.
-    pub(crate) scopes_need_keys: bool,
     allows_remote_guest: bool,
     pub(crate) exchanges: Exchanges,
     pub(crate) wildcards: Wildcards,
@@ -114,13 +110,6 @@ impl Directory {
                     directory.blocked_devices.remove_mut(&target.name);
                 }
                 (None, _) => {}
-            }
-            if key.kind == SettingKind::Behaviour && *key == Behaviour::ForwardingPermissions.key()
-            {
-                directory.checks_forwarding = table.is_some();
-            }
-            if key.kind == SettingKind::Behaviour && *key == Behaviour::OauthRoutingKeys.key() {
-                directory.scopes_need_keys = table.is_some();
             }
             if key.kind == SettingKind::AccessKey
                 && let Some((_, before)) = self.access_key(&key.name)
@@ -283,7 +272,7 @@ impl Directory {
         if self.is_local_admin(name) { Some(&LOCAL_USER) } else { self.user(name) }
     }
 
-    /// Earlier releases allowed users of this name, and such a user must not gain permissions.
+    /// Old data can have a user of this name, which must not gain permissions.
     fn is_local_admin(&self, name: &str) -> bool {
         name == LOCAL_ADMIN && self.user(name).is_none()
     }

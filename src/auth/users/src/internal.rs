@@ -1,6 +1,5 @@
 //! The users that operators define in the broker itself.
 
-use std::collections::HashSet;
 use std::future::ready;
 use std::sync::{Arc, Weak};
 
@@ -48,17 +47,7 @@ impl CertificateName {
             CertificateName::Uri => certificate.uris.first().map(String::as_str),
         }
     }
-
-    /// Other spellings of the same name, under which the user may be stored.
-    fn other_spellings(self, certificate: &CertificateIdentity) -> impl Iterator<Item = &str> {
-        let CertificateIdentity { subject_in_ascii, subject_unescaped, .. } = certificate;
-        let all = subject_in_ascii.iter().chain(subject_unescaped).map(String::as_str);
-        all.filter(move |_| self == CertificateName::DistinguishedName)
-    }
 }
-
-/// The most users whose names are reported as spelt in the old way.
-const REPORTED_MAX: usize = 1000;
 
 /// Authenticates the broker's own users, by password or by certificate.
 pub struct Internal {
@@ -67,8 +56,6 @@ pub struct Internal {
     certificate_name: CertificateName,
     /// The user of the last login: when many clients connect at once, mostly they share one user.
     last: Mutex<Weak<DirectoryUser>>,
-    /// Users whose names were reported as spelt in the old way.
-    reported: Mutex<HashSet<String>>,
 }
 
 impl Internal {
@@ -78,13 +65,7 @@ impl Internal {
         directory: SharedDirectory,
         certificate_name: CertificateName,
     ) -> Internal {
-        Internal {
-            authenticator,
-            directory,
-            certificate_name,
-            last: Mutex::default(),
-            reported: Mutex::default(),
-        }
+        Internal { authenticator, directory, certificate_name, last: Mutex::default() }
     }
 
     /// The user `name`, for work that goes on after a login has ended. One who does not exist has no
@@ -93,28 +74,17 @@ impl Internal {
         Arc::new(DirectoryUser::new(&name.into(), directory))
     }
 
-    /// The name under which the user `name` of `certificate` is stored.
+    /// The name under which the user `name` of `certificate` is stored. RabbitMQ escapes the
+    /// characters of a distinguished name that are not ASCII.
     fn stored_name<'c>(&self, name: &'c str, certificate: &'c CertificateIdentity) -> &'c str {
         let directory = self.directory.load();
-        if directory.user(name).is_some() {
-            return name;
-        }
-        let mut others = self.certificate_name.other_spellings(certificate);
-        let Some(stored) = others.find(|other| directory.user(other).is_some()) else {
-            return name;
-        };
-        if certificate.subject_unescaped.as_deref() == Some(stored) {
-            let mut reported = self.reported.lock();
-            if reported.len() < REPORTED_MAX && reported.insert(stored.to_owned()) {
-                tracing::warn!(
-                    user = stored,
-                    new_name = name,
-                    "this user's name is a distinguished name in the old spelling, which is still \
-                     accepted; create the user again under the new name"
-                );
+        let is_subject = self.certificate_name == CertificateName::DistinguishedName;
+        match certificate.subject_in_ascii.as_deref().filter(|_| is_subject) {
+            Some(ascii) if directory.user(name).is_none() && directory.user(ascii).is_some() => {
+                ascii
             }
+            _ => name,
         }
-        stored
     }
 
     fn user(&self, name: &str) -> Arc<dyn LoggedIn> {

@@ -147,14 +147,12 @@ pub(crate) fn enter(
     grant: &Arc<Grant>,
     vhost: &Arc<str>,
 ) -> Entering {
-    let needs_keys = directory.load().scopes_need_keys;
     let result: Result<Box<dyn Access>, CommandError> = if grant.may_enter(vhost) {
         Ok(Box::new(TokenAccess {
             directory: Arc::clone(directory),
             user: Arc::clone(user),
             vhost: Arc::clone(vhost),
-            writes_everything: grant.writes_everything(vhost, needs_keys),
-            needs_keys,
+            writes_everything: grant.writes_everything(vhost),
             writable: String::new(),
             has_waited: false,
             grant: Arc::clone(grant),
@@ -173,8 +171,6 @@ struct TokenAccess {
     vhost: Arc<str>,
     grant: Arc<Grant>,
     writes_everything: bool,
-    /// Whether topic exchanges need a scope with a routing key.
-    needs_keys: bool,
     /// An exchange that takes any key of the current command, so that a batch needs one look-up.
     writable: String,
     /// Whether the current command has waited for a missing exchange.
@@ -195,7 +191,7 @@ fn permission(action: Action) -> Permission {
 impl TokenAccess {
     /// Whether a scope without a routing key grants all keys of `exchange`.
     fn grants_any_key(&mut self, action: Action, exchange: &str) -> Result<bool, Denied> {
-        if !self.needs_keys || exchange.is_empty() {
+        if exchange.is_empty() {
             return Ok(true);
         }
         let directory = self.directory.load();
@@ -260,7 +256,6 @@ impl Access for TokenAccess {
 
     fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
         match key {
-            _ if !self.directory.load().checks_forwarding => Ok(()),
             Some(key) => self.check_topic(Action::Write, exchange, key),
             None => {
                 self.check_topic(Action::Write, exchange, &ANY_TEXT.to_string()).map_err(|_| {

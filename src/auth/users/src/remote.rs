@@ -246,9 +246,6 @@ impl<A: Authority> Access for RemoteAccess<A> {
     }
 
     fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
-        if !self.subject.directory.load().checks_forwarding {
-            return Ok(());
-        }
         // As for a binding, `#` asks the server about all keys.
         self.check_topic(Action::Write, exchange, key.unwrap_or("#"))
     }

@@ -246,7 +246,7 @@ impl Permission {
                 patterns.check(field)?;
             }
         }
-        // RabbitMQ and older releases ignore the filters of an export, and would allow every topic.
+        // RabbitMQ ignores the filters of an export, and would allow every topic.
         match self.grants.iter().find(|it| self.patterns(it.action).matches(&it.exchange)) {
             Some(grant) => {
                 let (exchange, filters) = (&grant.exchange, grant.field());

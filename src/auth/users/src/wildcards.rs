@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use isthmus_broker::{Access, Denied, Policy};
 use isthmus_model::jms::is_pattern;
-use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, SettingKind, Table};
+use isthmus_model::{Action, CommandError, Resource, SettingKey, SettingKind, Table};
 use rpds::HashTrieMapSync;
 
 /// The policies that configure virtual topics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wildcards {
     policies: HashTrieMapSync<SettingKey, Policy>,
-    is_enabled: bool,
 }
 
 /// The queue's name, if this is a read of a queue with a wildcard.
@@ -25,19 +24,14 @@ pub(crate) fn wildcard_read(action: Action, resource: Resource<'_>) -> Option<&s
 
 impl Wildcards {
     pub(crate) fn update(&mut self, key: &SettingKey, table: Option<&Arc<Table>>) {
-        match key.kind {
-            SettingKind::Policy => {
-                self.policies.remove_mut(key);
-                if let Some(table) = table.filter(|table| Policy::has_virtual_topics(table))
-                    && let Ok(policy) = Policy::parse(key.kind, table)
-                {
-                    self.policies.insert_mut(key.clone(), policy);
-                }
-            }
-            SettingKind::Behaviour if *key == Behaviour::VirtualTopicWildcards.key() => {
-                self.is_enabled = table.is_some();
-            }
-            _ => {}
+        if key.kind != SettingKind::Policy {
+            return;
+        }
+        self.policies.remove_mut(key);
+        if let Some(table) = table.filter(|table| Policy::has_virtual_topics(table))
+            && let Ok(policy) = Policy::parse(key.kind, table)
+        {
+            self.policies.insert_mut(key.clone(), policy);
         }
     }
 
@@ -47,8 +41,7 @@ impl Wildcards {
         queue: &str,
         access: &mut dyn Access,
     ) -> Result<(), Denied> {
-        let policies =
-            self.policies.iter().filter(|(key, _)| self.is_enabled && *key.vhost == *vhost);
+        let policies = self.policies.iter().filter(|(key, _)| *key.vhost == *vhost);
         let mut sets =
             Vec::from_iter(policies.flat_map(|(_, it)| it.queues_behind_wildcard(queue)));
         sets.sort_unstable();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use isthmus_core::Settings;
 use isthmus_core::policy::Policy;
 use isthmus_model::block::BlockTarget;
-use isthmus_model::{Behaviour, CloseReason, SettingKey, SettingKind};
+use isthmus_model::{CloseReason, SettingKey, SettingKind};
 use tokio::sync::watch;
 
 use super::Authenticate;
@@ -61,17 +61,15 @@ fn adds_blocks(before: &Settings, now: &Settings) -> bool {
 
 /// Whether wildcard queues may collect more virtual topics, for which consumers need permissions.
 fn may_bind_wildcards(before: &Settings, now: &Settings) -> bool {
-    let flag = Behaviour::VirtualTopicWildcards;
     let is_new = |key: &SettingKey| {
         key.kind == SettingKind::Policy
             && now.get(key).is_some_and(|table| Policy::has_virtual_topics(table))
-            && (before.get(key) != now.get(key) || !before.is_enabled(flag))
+            && before.get(key) != now.get(key)
     };
-    now.is_enabled(flag)
-        && match now.changed_since(before).filter(|_| before.is_enabled(flag)) {
-            Some(keys) => keys.into_iter().any(is_new),
-            None => now.of_kind(SettingKind::Policy).any(|(key, _)| is_new(key)),
-        }
+    match now.changed_since(before) {
+        Some(keys) => keys.into_iter().any(is_new),
+        None => now.of_kind(SettingKind::Policy).any(|(key, _)| is_new(key)),
+    }
 }
 
 fn changed_users<'s>(before: &'s Settings, now: &'s Settings) -> HashSet<&'s str> {

@@ -8,7 +8,7 @@ use std::task::Context;
 use isthmus_contract::{CloseReason, Command, Event};
 use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
 use isthmus_model::presence::Disconnect;
-use isthmus_model::{Action, Behaviour, CommandError, Reply, Token, TopologyChange, Use};
+use isthmus_model::{Action, CommandError, Reply, Token, TopologyChange, Use};
 
 use super::Connection;
 use crate::access::{Denied, PendingCheck, check_later};
@@ -79,8 +79,7 @@ impl Connection {
                 Ok(()) => None,
             };
             access.decided();
-            let is_stale = access.is_login_stale()
-                && self.common.settings.borrow().is_enabled(Behaviour::ClientDefaults);
+            let is_stale = access.is_login_stale();
             match (error, next) {
                 (None, _) => {}
                 // An outage of the backend revokes nothing.

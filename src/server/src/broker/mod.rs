@@ -15,7 +15,6 @@ use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Refusal, RefusalKind};
 use isthmus_contract::Shortage;
 use isthmus_definitions::objects::parameter;
-use isthmus_model::Behaviour;
 use tokio::net::TcpStream;
 
 pub(crate) use start::{BrokerError, log_options, open_storage};
@@ -65,7 +64,7 @@ impl Broker {
         users: Users,
         peers: Option<Arc<Peers>>,
     ) -> Result<Self, BrokerError> {
-        let network = config.outgoing.network()?;
+        config.outgoing.network()?;
         let sns = crate::sns::options(&config)?;
         let firehose = crate::firehose::options(&config, sns.web_hooks.guard())?;
         let encodings = config.protocols.configured_encodings(&config);
@@ -82,10 +81,6 @@ impl Broker {
             started
         });
         let broker = started.await??;
-        let settings = broker.settings();
-        network.follow_variables_while(move || {
-            settings.borrow().is_enabled(Behaviour::ProxyVariables)
-        });
         if broker.membership().is_none() {
             crate::default_user::create(&broker, &users, &config).await?;
         }
@@ -172,10 +167,6 @@ impl Broker {
             self.broker.refusals().log(&Refusal { protocol, remedy: Some(remedy), ..refusal });
             return Next::END;
         }
-        let [stream_names, has_client_defaults] =
-            [Behaviour::StreamArguments, Behaviour::ClientDefaults]
-                .map(|flag| self.broker.settings().borrow().is_enabled(flag));
-        let format = self.broker.format_in_use();
         let vhosts = self.broker.vhost_names();
         let default_vhost = peer.template().and_then(|it| self.template_vhosts.get(it)).cloned();
         let open_session = Arc::clone(&protocol.open_session);
@@ -194,9 +185,7 @@ impl Broker {
                 has_certificate,
                 allows_anonymous,
                 stomp_dialect,
-                stream_names,
-                has_client_defaults,
-                format,
+                stream_names: true,
                 vhosts: &vhosts,
                 default_vhost: default_vhost.as_ref(),
                 handshake_timeout,

@@ -28,7 +28,7 @@ settings! {
 settings! {
     struct Trash in "trash" {
         /// How long a queue that was purged or deleted through the management API can be restored;
-        /// "0s" disables the trash. It needs the behaviour flag queue-trash.
+        /// "0s" disables the trash.
         retention: TimeSpan = "1h", range("0s"..="30d");
         /// The size of all kept messages. The oldest are deleted first, and earlier if disk space is low.
         bytes_max: ByteSize = "4 GiB", range("1 KiB"..="1024 GiB");

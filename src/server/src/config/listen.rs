@@ -59,12 +59,11 @@ impl PartialEq for Configured {
 }
 
 impl Configured {
-    /// Whether the broker starts without this listener if its port is in use. `is_strict` is the
-    /// behaviour flag `strict-listeners`.
-    pub(crate) fn may_be_skipped(&self, is_strict: bool) -> bool {
+    /// Whether the broker starts without this listener if its port is in use.
+    pub(crate) fn may_be_skipped(&self) -> bool {
         self.listener.is_optional
             && self.addrs == ListenAddrs::loopback(self.listener.default_port)
-            && !(is_strict && self.is_explicit)
+            && !self.is_explicit
     }
 }
 

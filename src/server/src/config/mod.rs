@@ -655,9 +655,7 @@ impl Config {
         let mut taken: Vec<(&str, &ListenAddr)> = Vec::new();
         // An optional listener at its default address gives way to a configured one.
         let gives_way = |name| {
-            self.listeners
-                .iter()
-                .any(|each| each.listener.name == name && each.may_be_skipped(true))
+            self.listeners.iter().any(|each| each.listener.name == name && each.may_be_skipped())
         };
         for (name, addrs) in self.open_listeners().filter(|(name, _)| !gives_way(*name)) {
             for addr in addrs.0.iter().filter(|addr| addr.port != 0) {

@@ -64,7 +64,6 @@ settings! {
         /// publisher's connection.
         queue_overflow: QueueOverflow = "drop-head";
         /// Whether the QoS 1 and 2 subscriptions of offline clients also collect QoS 0 messages.
-        /// They always do while the behaviour flag mqtt-offline-qos0 is disabled.
         queue_qos0_messages: bool = false;
         /// Whether the QoS 0 subscriptions of persistent sessions also collect messages while their
         /// client is offline. They then use its queue for QoS 1 and 2.

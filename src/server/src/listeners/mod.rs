@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use isthmus_admin::Router;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, RefusalLog, Stream};
-use isthmus_contract::model::Behaviour;
 use isthmus_front::first;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -55,7 +54,7 @@ impl ClientListeners {
             let off = ListenAddrs::default();
             let addrs = if each.is_tls && !config.tls.is_on() { &off } else { &each.addrs };
             match Reserved::bind(each.listener.name, addrs).await {
-                Err(error) if !(error.is_in_use() && each.may_be_skipped(false)) => {
+                Err(error) if !(error.is_in_use() && each.may_be_skipped()) => {
                     return Err(error);
                 }
                 reserved => all.push((each.clone(), reserved)),
@@ -75,15 +74,13 @@ impl ClientListeners {
         tls: Option<&Tls>,
     ) -> Result<Listening, ListenError> {
         let mut listening = Listening::default();
-        let settings = accepting.broker.inner().settings();
-        let is_strict = settings.borrow().is_enabled(Behaviour::StrictListeners);
         // Optional listeners come last, so a configured listener wins a port that both want.
         self.0.sort_by_key(|(each, _)| each.listener.is_optional);
         for (each, reserved) in self.0 {
             let name = each.listener.name;
             // Processes that start together can all bind a port, but only one can listen on it.
             let listeners = match reserved.and_then(Reserved::listen) {
-                Err(error) if error.is_in_use() && each.may_be_skipped(is_strict) => {
+                Err(error) if error.is_in_use() && each.may_be_skipped() => {
                     let text = format!(
                         "starting without this listener; stop the other program, or set \
                          listeners.{name} to another address or to \"off\""

@@ -28,14 +28,8 @@ pub(super) const ROW: Protocol = Protocol {
             if let Some(name) = client.cluster_name {
                 shared.cluster_name = Arc::clone(name);
             }
-            let config = SessionConfig {
-                id,
-                name_secret,
-                has_certificate,
-                handshake_timeout,
-                closes_on_timeout: client.has_client_defaults,
-                ..shared
-            };
+            let config =
+                SessionConfig { id, name_secret, has_certificate, handshake_timeout, ..shared };
             Box::new(Amqp091Session::new(config, now))
         })
     },

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_admin::MqttMapping;
-use isthmus_broker::{DeliveryChecks, FORMAT_6};
+use isthmus_broker::DeliveryChecks;
 use isthmus_contract::Session;
 use isthmus_contract::model::{
     Batch, EncodingId, Encodings, NEVER_EXPIRES, RecordFlags, SessionId, Time,
@@ -57,9 +57,6 @@ pub(super) const ROW: Protocol = Protocol {
                     has_certificate: client.has_certificate,
                     allows_anonymous: client.allows_anonymous,
                     name_secret: client.name_secret,
-                    replays: client.stream_names,
-                    stores_digests: client.format >= FORMAT_6,
-                    has_client_defaults: client.has_client_defaults,
                 };
                 Box::new(
                     MqttSession::sharing(Arc::clone(&shared), own, now)

@@ -171,6 +171,18 @@ impl Authorities {
         self.entries.iter().filter(|it| it.trusted_until.is_some_and(|until| until < time)).count()
     }
 
+    /// The file and subject of each unrevoked CA that has expired at `time`, and was not renewed.
+    pub(super) fn expired(&self, time: i64) -> impl Iterator<Item = (PathBuf, String)> {
+        let is_trusted =
+            move |ca| self.entries.iter().any(|it| it.ca == ca && it.trusted_until >= Some(time));
+        self.entries
+            .iter()
+            .filter(move |it| {
+                it.trusted_until.is_some() && it.not_after < time && !is_trusted(it.ca)
+            })
+            .filter_map(|it| Some((it.path.clone(), name::text(parse(&it.der)?.subject()))))
+    }
+
     /// When the first CA of each file expires. Renewed and revoked certificates do not count.
     pub(super) fn dates(&self) -> Vec<Dated> {
         let unrevoked = || self.entries.iter().filter(|entry| entry.trusted_until.is_some());

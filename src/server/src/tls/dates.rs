@@ -120,7 +120,7 @@ pub(crate) async fn keep_warning(dated: impl Fn() -> Vec<Dated>) -> Infallible {
     }
 }
 
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }

@@ -23,8 +23,6 @@ pub(super) struct Handshake {
     pub(super) verified_until: Option<i64>,
     /// The subject of the certificate in the client's chain whose expiry has caused the failure.
     pub(super) expired: Option<String>,
-    /// Whether `Behaviour::FleetProtection` is enabled.
-    pub(super) refuses_expired_cas: bool,
 }
 
 impl Handshake {

@@ -29,7 +29,6 @@ fn of_certificate(der: &[u8]) -> Option<CertificateIdentity> {
     let (text, validity) = (name::text(subject), certificate.validity());
     let mut identity = CertificateIdentity {
         subject_in_ascii: Some(name::ascii(subject)).filter(|other| *other != text),
-        subject_unescaped: name::unescaped(subject).filter(|other| *other != text),
         subject: text,
         common_name: subject
             .iter_common_name()
@@ -103,7 +102,6 @@ mod tests {
         let made = params.self_signed(&key).expect("a certificate");
         let identity = of_certificate(made.der()).expect("readable");
         assert_eq!(identity.subject, "CN=device-7,O=Works");
-        assert_eq!(identity.subject_unescaped.as_deref(), Some("O=Works, CN=device-7"));
         assert_eq!(identity.subject_in_ascii, None);
         assert_eq!(identity.common_name.as_deref(), Some("device-7"));
         assert_eq!(identity.dns_names, ["device.test"]);

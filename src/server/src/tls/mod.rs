@@ -29,19 +29,17 @@ use std::collections::{HashMap, HashSet};
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
-use isthmus_broker::{Broker, CertificateIdentity, Settings, TlsPeer};
-use isthmus_contract::model::Behaviour;
+use isthmus_broker::{Broker, CertificateIdentity, TlsPeer};
 use isthmus_front::records;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{HandshakeKind, ServerConfig};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
 pub(crate) use dates::{Dated, Kind, keep_warning, warn_of};
@@ -80,8 +78,6 @@ pub(crate) struct Tls {
     deadline: Arc<Deadline>,
     files: Arc<Files>,
     reload_error: Arc<Mutex<Option<String>>>,
-    /// For behaviour flags; set once the broker has started.
-    settings: Arc<OnceLock<watch::Receiver<Settings>>>,
 }
 
 /// The configurations of handshakes.
@@ -199,8 +195,7 @@ fn configure_resumption(server: &mut ServerConfig, listener: &str, settings: &Li
 /// The ALPN name of clients that open a WebSocket.
 pub(crate) const ALPN_HTTP: &str = "http/1.1";
 
-/// The ALPN names at `awss`, the preferred one first. HTTP/1.1 costs less CPU, and a leader that is
-/// not upgraded yet speaks nothing else.
+/// The ALPN names at `awss`, the preferred one first. HTTP/1.1 costs less CPU.
 const ALPN_AWS: [&str; 3] = [ALPN_HTTP, "h2", "http/1.0"];
 
 impl Tls {
@@ -222,20 +217,14 @@ impl Tls {
             deadline: Arc::new(Deadline::new(config)),
             files,
             reload_error: Arc::default(),
-            settings: Arc::default(),
         })
     }
 
-    /// Follows the behaviour flags of `broker`, and has it check forwarded clients against this
-    /// node's files: their standby may not have reloaded its own yet.
+    /// Has `broker` check forwarded clients against this node's files: their standby may not have
+    /// reloaded its own yet.
     pub(crate) fn attach(&self, broker: &Broker) {
-        self.settings.set(broker.settings()).ok();
         let current = Arc::clone(&self.current);
         broker.refuse_certificates(move |certificate| current.load().revokes(certificate));
-    }
-
-    fn refuses_expired_cas(&self) -> bool {
-        self.settings.get().is_some_and(|it| it.borrow().is_enabled(Behaviour::FleetProtection))
     }
 
     /// Reads the files again, for new handshakes.
@@ -268,6 +257,12 @@ impl Tls {
     /// When the files in use expire.
     pub(crate) fn dates(&self) -> Vec<Dated> {
         self.current.load().dates.clone()
+    }
+
+    /// The file and subject of each CA in `tls.client_ca` that has expired and was not renewed.
+    pub(crate) fn expired_cas(&self) -> Vec<(PathBuf, String)> {
+        let current = self.current.load();
+        current.verifier.iter().flat_map(|it| it.authorities.expired(dates::now())).collect()
     }
 
     /// Closes the connections of clients whose certificates have been revoked since they connected.
@@ -303,11 +298,7 @@ impl Tls {
             let started = Instant::now();
             let hello = self.deadline.limit(Duration::ZERO, pin!(Hello::read(&mut stream))).await?;
             let spent = started.elapsed();
-            let refuses_expired_cas = self.refuses_expired_cas();
-            Handshake::with(|handshake| {
-                handshake.offered = hello.cipher_suites();
-                handshake.refuses_expired_cas = refuses_expired_cas;
-            });
+            Handshake::with(|handshake| handshake.offered = hello.cipher_suites());
             let permit = self.deadline.wait_in(&self.signatures, &stream).await?;
             let current = self.current.load_full();
             let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
@@ -315,8 +306,7 @@ impl Tls {
             drop(permit);
             let stream = self.deadline.limit(spent, response).await?;
             let connection = stream.get_ref().1;
-            if refuses_expired_cas
-                && connection.handshake_kind() == Some(HandshakeKind::Resumed)
+            if connection.handshake_kind() == Some(HandshakeKind::Resumed)
                 && let Some((verifier, chain)) =
                     current.verifier.as_ref().zip(connection.peer_certificates())
             {

@@ -24,17 +24,6 @@ pub(super) fn ascii(name: &X509Name<'_>) -> String {
     written(name, Form::Ascii)
 }
 
-/// `name` as the first releases wrote it, like `O=Works, CN=a`. `None` if a value has a character
-/// that RFC 4514 escapes, since another name could then have the same text.
-pub(super) fn unescaped(name: &X509Name<'_>) -> Option<String> {
-    let is_plain = |attribute: &AttributeTypeAndValue<'_>| {
-        value(attribute.attr_value()).is_some_and(|text| escaped(&text, Form::Unicode) == text)
-    };
-    let text = name.iter_attributes().all(is_plain).then(|| name.to_string());
-    // All names with a character that was not understood had one text: that of an error.
-    text.filter(|text| !text.starts_with('<'))
-}
-
 /// The name that has only this common name.
 pub(super) fn of_common_name(common_name: &str) -> String {
     format!("CN={}", escaped(common_name, Form::Unicode))
@@ -139,8 +128,8 @@ mod tests {
 
     use super::*;
 
-    /// The three texts of a subject.
-    fn written(attributes: &[(DnType, DnValue)]) -> (String, String, Option<String>) {
+    /// The two texts of a subject.
+    fn written(attributes: &[(DnType, DnValue)]) -> (String, String) {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         for (kind, value) in attributes {
@@ -149,10 +138,10 @@ mod tests {
         let made = params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
         let (_, certificate) = X509Certificate::from_der(made.der()).expect("readable");
         let subject = certificate.subject();
-        (text(subject), ascii(subject), unescaped(subject))
+        (text(subject), ascii(subject))
     }
 
-    fn of(organization: &str, common_name: &str) -> (String, String, Option<String>) {
+    fn of(organization: &str, common_name: &str) -> (String, String) {
         written(&[
             (DnType::OrganizationName, organization.into()),
             (DnType::CommonName, common_name.into()),
@@ -161,34 +150,30 @@ mod tests {
 
     #[test]
     fn the_last_attribute_comes_first() {
-        let (text, ascii, unescaped) = of("Works", "device-7");
+        let (text, ascii) = of("Works", "device-7");
         assert_eq!(text, "CN=device-7,O=Works");
         assert_eq!(ascii, text);
-        assert_eq!(unescaped.as_deref(), Some("O=Works, CN=device-7"));
     }
 
     #[test]
     fn no_value_looks_like_another_attribute() {
         let forged = written(&[(DnType::OrganizationName, "Works, CN=device-7".into())]);
         assert_eq!(forged.0, "O=Works\\, CN=device-7");
-        assert_eq!(forged.2, None, "the old text is that of another subject");
-        let (text, _, unescaped) = of("#1 \"A+B\"", " a\\b;<c> ");
+        let (text, _) = of("#1 \"A+B\"", " a\\b;<c> ");
         assert_eq!(text, "CN=\\ a\\\\b\\;\\<c\\>\\ ,O=\\#1 \\\"A\\+B\\\"");
-        assert_eq!(unescaped, None);
     }
 
     #[test]
     fn characters_beyond_ascii_have_two_spellings() {
-        let (text, ascii, unescaped) = of("Käse~", "a");
+        let (text, ascii) = of("Käse~", "a");
         assert_eq!(text, "CN=a,O=Käse~");
         assert_eq!(ascii, "CN=a,O=K\\C3\\A4se\\7E");
-        assert_eq!(unescaped.as_deref(), Some("O=Käse~, CN=a"));
     }
 
     #[test]
     fn attributes_without_a_name_show_their_encoding() {
         let id = DnType::from_oid(&[2, 5, 4, 97]);
-        let (text, ascii, _) = written(&[(id, "AB".into())]);
+        let (text, ascii) = written(&[(id, "AB".into())]);
         assert_eq!(text, "2.5.4.97=#0c024142");
         assert_eq!(ascii, "2.5.4.97=AB");
     }

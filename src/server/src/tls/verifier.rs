@@ -129,8 +129,7 @@ impl Verifier {
         };
         let unrevoked = self.revocations.check(leaf, sent, now).map_err(|it| refuse(it.into()))?;
         let (chain, time) = (self.usable(&unrevoked), seconds(now));
-        let refuses_expired = Handshake::with(|it| it.refuses_expired_cas).unwrap_or_default();
-        let unexpired = refuses_expired.then(|| self.without_expired(time)).flatten();
+        let unexpired = self.without_expired(time);
         let anchors = unexpired.as_ref().unwrap_or(&self.unrevoked);
         if let Err(error) = self.check_path(anchors, leaf, chain, now) {
             if unexpired.is_some() && self.check_path(&self.unrevoked, leaf, chain, now).is_ok() {

@@ -32,7 +32,7 @@ impl Scheme {
     pub(super) const ALL: [Scheme; 3] =
         [Scheme::MosquittoPbkdf2, Scheme::MosquittoSha512, Scheme::ArtemisPbkdf2];
 
-    /// Its `hashing_algorithm`. The core refuses these names until data format 4 is in use.
+    /// Its `hashing_algorithm`.
     pub(super) fn name(self) -> &'static str {
         match self {
             Scheme::MosquittoPbkdf2 => "mosquitto_pbkdf2_sha512",
