@@ -14,6 +14,7 @@ mod policies;
 mod queries;
 mod stored;
 mod subscriptions;
+mod users;
 
 pub use bridges::setting_for_format_6;
 pub use conversion::Conversion;
@@ -29,5 +30,6 @@ impl Conversion {
         queries::convert(self);
         delivery_streams::convert(self);
         subscriptions::convert(self);
+        users::convert(self);
     }
 }
