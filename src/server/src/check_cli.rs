@@ -14,6 +14,7 @@ use crate::definitions::Definitions;
 use crate::logging;
 use crate::tls::{self, Tls};
 use crate::traces::Collector;
+use crate::upgrade::expired_cas;
 use crate::users::Users;
 use isthmus_cli::complain;
 
@@ -40,7 +41,17 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     }
     crate::source::log(&config, sources);
     crate::test_mode::enter(&config);
-    let mut errors = examine(&config);
+    let tls = config.tls.is_on().then(|| Tls::load(&config)).transpose();
+    let mut errors = Vec::from_iter(tls.as_ref().err().map(ToString::to_string));
+    if let Ok(Some(tls)) = &tls {
+        tls::warn_of(&tls.dates());
+        // No mere warning, because the data is on this machine.
+        if let Err(error) = expired_cas::check(&config, tls) {
+            complain(&format_args!("isthmus: {error}"));
+            return ExitCode::FAILURE;
+        }
+    }
+    errors.extend(examine(&config));
     errors.extend(DefaultUser::read(&config, &sources.environment).err());
     match crate::encryption::check(&config) {
         Ok(Some(found)) => writeln!(io::stdout(), "encryption: {found}").unwrap_or_default(),
@@ -64,9 +75,6 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
 /// start, and logs the rest.
 fn examine(config: &Arc<Config>) -> Vec<String> {
     let mut errors = Vec::new();
-    if config.tls.is_on() {
-        errors.extend(error_of(Tls::load(config).map(|loaded| tls::warn_of(&loaded.dates()))));
-    }
     if config.cluster.is_on() {
         let loaded = Certificates::load(config);
         errors.extend(error_of(loaded.map(|loaded| tls::warn_of(&loaded.dates()))));

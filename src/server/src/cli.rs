@@ -31,6 +31,7 @@ use crate::generate::{self, GenerateCommand};
 use crate::health_cli::{self, HealthArgs};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
+use crate::upgrade::{self, UpgradeCommand};
 use crate::{local_credential, logging, plan_check, run, source};
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -107,6 +108,11 @@ enum Command {
         #[command(subcommand)]
         command: StorageCommand,
     },
+    /// Check what an upgrade to this release would change
+    Upgrade {
+        #[command(subcommand)]
+        command: UpgradeCommand,
+    },
     #[command(flatten)]
     Manage(Box<ManageCommand>),
     /// Print a shell completion script
@@ -173,6 +179,7 @@ pub(crate) fn main() -> ExitCode {
                 Config::load(&sources, Protocols::default()).map_err(|problems| summary(&problems))
             })
         }
+        Command::Upgrade { command } => upgrade::run(&command, config.sources()),
         Command::Manage(command) => manage(&command, &config.sources()),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut command_tree(), "isthmus", &mut io::stdout());

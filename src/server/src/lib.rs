@@ -52,6 +52,7 @@ mod systemd;
 mod test_mode;
 mod tls;
 mod traces;
+mod upgrade;
 mod users;
 mod workers;
 

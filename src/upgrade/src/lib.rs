@@ -12,6 +12,7 @@ mod flags;
 mod notice;
 mod policies;
 mod queries;
+mod review;
 mod stored;
 mod subscriptions;
 mod users;
@@ -21,6 +22,7 @@ pub use conversion::Conversion;
 pub use document::convert_document;
 pub use flags::Flag;
 pub use notice::{Action, Notice};
+pub use review::{Review, Route};
 pub use stored::Upgrade;
 
 impl Conversion {

@@ -23,7 +23,10 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ),
     ("Other brokers", "bridges federation mesh migrate"),
     ("Cluster", "cluster cluster-name clock behaviours"),
-    ("Configuration and data", "check definitions backup backup-schedule resume-outgoing storage"),
+    (
+        "Configuration and data",
+        "check definitions backup backup-schedule resume-outgoing storage upgrade",
+    ),
 ];
 
 /// Command lines without the program's name. A command shows the first ones that begin with it.

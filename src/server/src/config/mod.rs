@@ -488,7 +488,18 @@ settings! {
     }
 }
 
+impl Auth {
+    pub(crate) fn has_single_sign_on(&self) -> bool {
+        !self.oidc.issuer.is_empty()
+    }
+}
+
 impl Config {
+    /// Whether `outgoing.proxy` is set, which overrides the proxy variables.
+    pub(crate) fn has_proxy(&self) -> bool {
+        self.outgoing.settings.proxy.is_some()
+    }
+
     /// What in the environment looks like a setting and is none.
     fn ignored(sources: &Sources, protocols: Protocols) -> Vec<Problem> {
         sources.ignored(&Keys::new(protocols))

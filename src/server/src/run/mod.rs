@@ -48,6 +48,7 @@ use crate::systemd::{self, ServiceManager};
 use crate::test_mode::{self, scripts};
 use crate::tls::{self, Dated, Tls, TlsError};
 use crate::traces::CollectorError;
+use crate::upgrade::expired_cas::UpgradeError;
 use crate::users::UsersError;
 
 /// The version of this program.
@@ -65,6 +66,9 @@ pub(crate) enum RunError {
     /// The data cannot be unlocked.
     #[error(transparent)]
     Encryption(#[from] EncryptionError),
+    /// The data of an earlier release cannot be upgraded yet.
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
     /// Nobody could log in.
     #[error(transparent)]
     Users(#[from] UsersError),

@@ -20,6 +20,7 @@ use crate::systemd::ServiceManager;
 use crate::test_mode::marker;
 use crate::tls::Tls;
 use crate::traces::Collector;
+use crate::upgrade::expired_cas;
 use crate::users::{Users, UsersError};
 
 /// File descriptors needed beside those of client connections: HTTP, the log, directories.
@@ -63,9 +64,12 @@ impl Resources {
         raise_descriptor_limit(config.limits.connections_max);
         // Before the directory is changed, and again once it is locked.
         marker::check(config)?;
+        let tls = if config.tls.is_on() { Some(Tls::load(config)?) } else { None };
+        if let Some(tls) = &tls {
+            expired_cas::check_at_start(config, tls, || manager.waiting_for_key_service()).await?;
+        }
         let data_dir = Locked::open(config)?;
         warn_of_plain_text(config);
-        let tls = if config.tls.is_on() { Some(Tls::load(config)?) } else { None };
         let definitions = Definitions::read(config)?;
         let collector = Collector::new(&config.traces)?;
         let cloudwatch = Target::new(config)?;
