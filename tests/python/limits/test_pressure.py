@@ -470,8 +470,9 @@ def alarm_is_set(broker):
 def test_ten_times_the_memory_passes_through_and_the_limit_holds(tmp_path):
     settings = {"alarms.memory": f"{ALARM_MIB} MiB"}
     with Broker(tmp_path / "data", settings) as broker:
-        # With the flag, the alarm is never reached.
-        api(broker, "PUT", "behaviours/transient-storage", {"enabled": False})
+        # Otherwise the backlog goes to disk, and no publisher is blocked.
+        policy = {"pattern": "^transient$", "definition": {"transient-messages": "memory"}}
+        api(broker, "PUT", "policies/%2F/in-memory", policy)
         queues = ("transient", "durable")
         consumer = SlowConsumer(broker.amqp, queues)
         for queue in queues:
@@ -485,8 +486,8 @@ def test_ten_times_the_memory_passes_through_and_the_limit_holds(tmp_path):
                 for thread in publisher.threads:
                     thread.start()
             deadline_s = time.monotonic() + 20
-            while not all(publisher.notices for publisher in publishers):
-                assert time.monotonic() < deadline_s, "publishers were not blocked"
+            while not publishers[0].notices:
+                assert time.monotonic() < deadline_s, "the transient publisher was not blocked"
                 time.sleep(0.01)
             # They push against it for a while.
             time.sleep(1)
@@ -496,7 +497,7 @@ def test_ten_times_the_memory_passes_through_and_the_limit_holds(tmp_path):
                 assert time.monotonic() < deadline_s + 90, f"{consumer.received} of {TO_PUBLISH}"
                 time.sleep(0.05)
             drained_s = time.monotonic()
-            while any(publisher.notices[-1][0] != UNBLOCKED for publisher in publishers):
+            while any(each.notices and each.notices[-1][0] != UNBLOCKED for each in publishers):
                 assert time.monotonic() < drained_s + 20, "still blocked after the drain"
                 time.sleep(0.01)
         # Scrapes within a second share one page.

@@ -13,11 +13,9 @@ import pytest
 
 from broker import Broker, DidNotStart, binary
 from cluster import STABLE_LEADER, Cluster
-from encrypted import run
 from fleet import refusal
 from helpers import eventually
 from rawmqtt import CONNACK, DISCONNECT, Mqtt, connect_packet, packet, text
-from releases import release_binary_or_skip
 from test_mqtt import api, permit
 
 BAD_LOGIN, NOT_AUTHORIZED = 0x86, 0x87
@@ -340,28 +338,3 @@ def test_templates_blocks_and_presence_in_a_cluster(tmp_path: Path, pki: Pki) ->
             events = [json.loads(watcher.receive().payload) for _ in range(3)]
         assert [event["event"] for event in events] == ["connected", "reset", "connected"]
         assert first["term"] == events[0]["term"] < events[1]["term"] == events[2]["term"]
-
-
-@pytest.mark.heavy
-@pytest.mark.soak
-@pytest.mark.timeout(300)
-def test_templates_and_blocks_during_an_upgrade(tmp_path: Path, pki: Pki) -> None:
-    settings = STABLE_LEADER | pki.settings
-    del settings["auth.certificate_templates"]
-    with Cluster(tmp_path, settings, program=release_binary_or_skip("b81cc1e0")) as cluster:
-        old, new = cluster.leader(), cluster.standby()
-        create_template(old)
-        new.program, new.settings = None, new.settings | pki.settings
-        new.restart()
-        cluster.wait_whole()
-        with pki.connect(new, "guest") as device:
-            assert device.reason == NOT_AUTHORIZED
-        for leader, reason in (old, "cannot block devices"), (new, "cannot be stored yet"):
-            cluster.transfer(leader.number)
-            code, printed = run("devices", "block", "lost", "--url", new.url)
-            assert (code, reason in printed) == (1, True), printed
-        assert cli(new, "devices", "list") == ""
-        with pki.connect(new, "guest") as device, pki.connect(old, "guest") as refused:
-            assert device.subscribe("devices/guest/#") == 1
-            assert device.subscribe("#") == NOT_AUTHORIZED
-            assert refused.reason == BAD_LOGIN

@@ -126,11 +126,3 @@ def test_qos_2_messages_of_a_lost_group_member_are_reported(own_isthmus, lasts_s
     eventually(lambda: discarded(broker, "session_ended") == 3)
     with Mqtt(port, client_id="other", lasts_s=600) as other:
         assert [it.payload for it in exactly(other, 2)] == [b"3", b"4"]
-
-
-def test_the_qos_2_window_grows_without_the_flag(own_isthmus, name):
-    api(own_isthmus, "PUT", "behaviours/client-defaults", {"enabled": False})
-    with Mqtt(own_isthmus.ports["mqtt"], 4) as client:
-        client.subscribe(name, 2)
-        burst(own_isthmus.ports["mqtt"], name, 50, qos=2)
-        assert exactly(client, 40)[-1].payload == b"39"

@@ -127,14 +127,9 @@ def test_offline_sessions_collect_no_qos_0(port: int, name: str) -> None:
     assert backlog(port, name) == [b"alarm"]
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-def test_collected_qos_0_never_evicts_qos_1(tmp_path: Path, is_upgraded: bool) -> None:
-    settings = {
-        "mqtt.queue_messages_max": 4,
-        "mqtt.queue_qos0_messages": str(not is_upgraded).lower(),
-    }
+def test_collected_qos_0_never_evicts_qos_1(tmp_path: Path) -> None:
+    settings = {"mqtt.queue_messages_max": 4, "mqtt.queue_qos0_messages": "true"}
     with Broker(tmp_path / "data", settings) as broker:
-        api(broker, "PUT", "behaviours/mqtt-offline-qos0", {"enabled": not is_upgraded})
         port = broker.ports["mqtt"]
         assert backlog(port, "offline") == [b"alarm", b"8", b"9"]
         with Mqtt(port, receive_maximum=1) as slow:

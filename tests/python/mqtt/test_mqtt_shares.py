@@ -53,10 +53,6 @@ def discarded(broker: Broker, reason: str) -> float:
     return next(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 
-def disable_flag(broker: Broker) -> None:
-    api(broker, "PUT", "behaviours/fleet-protection", {"enabled": False})
-
-
 @pytest.mark.heavy
 @pytest.mark.parametrize(("subscribed", "published", "lasts_s"), [(1, 0, 60), (0, 1, 60), (1, 1, 0)])
 def test_a_device_that_stops_reading_blocks_nobody(
@@ -111,10 +107,10 @@ def test_a_full_queue_names_its_subscriber(tmp_path: Path) -> None:
         names(broker, "slow_subscriber", "6 messages were dropped")
 
 
-def fill_retained(camera: Mqtt) -> int:
+def fill_retained(client: Mqtt, prefix: str = "camera") -> int:
     numbers, count = itertools.count(1000), 0
     for size in 64 << 10, 4 << 10, 100, 1:
-        while camera.publish(f"camera/{next(numbers)}", bytes(size), retain=True) == 0:
+        while client.publish(f"{prefix}/{next(numbers)}", bytes(size), retain=True) == 0:
             count += 1
     return count
 
@@ -144,24 +140,23 @@ def test_deleting_retained_messages_needs_a_valid_selection(isthmus: Broker, que
         api(isthmus, "DELETE", f"mqtt/retained/%2F{query}")
 
 
-def test_a_full_retained_store_delivers_wills_and_qos_0(tmp_path: Path) -> None:
+def test_a_full_retained_share_delivers_wills_and_qos_0(tmp_path: Path) -> None:
     with fleet(tmp_path, {"limits.retained_bytes": "1 MiB"}) as broker:
-        disable_flag(broker)
         pump = connect(broker, "pump", will=("pump/status", b"offline" * 100, True))
         for topic in "pump/status", "pump/level":
             assert pump.publish(topic, b"old", retain=True) == 0
-        fill_retained(connect(broker, "camera"))
+        fill_retained(pump, "pump/first")
         backend = connect(broker, "guest")
-        backend.subscribe("pump/#", 0)
+        backend.subscribe("pump/+", 0)
         assert [backend.receive().payload for _ in range(2)] == [b"old", b"old"]
         assert pump.publish("pump/level", b"new" * 400, retain=True) == 0x97
         pump.publish("pump/level", b"newer" * 400, qos=0, retain=True)
         assert backend.receive().payload == b"newer" * 400
-        fill_retained(connect(broker, "camera"))
+        fill_retained(pump, "pump/second")
         pump.socket.close()
         assert backend.receive().payload == b"offline" * 100
         assert discarded(broker, "retained_limit") == 2
-        assert api(broker, "GET", "mqtt/retained?topic=pump/%23")[1] == [], "no stale value stays"
+        assert api(broker, "GET", "mqtt/retained?topic=pump/%2B")[1] == [], "no stale value stays"
 
 
 @pytest.mark.heavy
@@ -182,8 +177,6 @@ def test_abandoned_sessions_limit_only_their_user(tmp_path: Path) -> None:
             assert connect(broker, "camera", "clean").reason == 0
             assert connect(broker, "camera", "random-0", lasts_s=600).connack[:2] == b"\1\0"
             broker.restart()
-        disable_flag(broker)
-        assert abandon(100) == 0
 
 
 def test_too_many_subscriptions_name_their_client(tmp_path: Path) -> None:

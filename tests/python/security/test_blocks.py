@@ -19,7 +19,6 @@ from node_cli import on_node
 from rawmqtt import DISCONNECT, Mqtt
 from rawopenwire import ERROR, OpenWire, Refused
 from rawstomp import Stomp
-from releases import release_binary_or_skip
 from test_mqtt import permit
 
 BAD_LOGIN, ADMINISTRATIVE_ACTION = 0x86, 0x98
@@ -180,20 +179,3 @@ def test_a_block_applies_at_standbys_and_after_a_failover(tmp_path: Path) -> Non
         leader.kill()
         cluster.leader(within_s=60)
         assert [reason(cluster.standby(), name) for name in ("m1", "m2")] == [BAD_LOGIN, 0]
-
-
-@pytest.mark.heavy
-@pytest.mark.soak
-@pytest.mark.timeout(300)
-def test_new_blocks_wait_for_the_upgrade(tmp_path: Path) -> None:
-    with Cluster(tmp_path, STABLE_LEADER, program=release_binary_or_skip("9bf23afd")) as cluster:
-        old, new = cluster.leader(), cluster.standby()
-        new.program = None
-        new.restart()
-        cluster.wait_whole()
-        for leader, why in (old, "earlier release"), (new, "cannot be stored yet"):
-            cluster.transfer(leader.number)
-            assert "device lost blocked" in devices(new, "block", "lost")
-            for words in ["--username=meter"], ["lost", "--for=1h"]:
-                code, printed = attempt(new, "block", *words)
-                assert (code, why in printed) == (1, True), printed

@@ -3,10 +3,8 @@
 import pytest
 
 import rawopenwire as wire
-from broker import Broker
 from helpers import eventually
 from rawmqtt import Mqtt
-from releases import release_binary_or_skip
 from test_management import ask
 from test_mqtt import api, permit
 
@@ -163,28 +161,12 @@ def test_a_name_is_reserved_while_it_holds_messages(own_isthmus, leave):
     assert api(broker, "PUT", "users/ops", BODY)[0] == 201
 
 
-@pytest.mark.parametrize("how", ["adopt", "flag"])
-def test_a_session_can_be_handed_over_with_its_messages(own_isthmus, how):
+def test_a_session_can_be_handed_over_with_its_messages(own_isthmus):
     broker = own_isthmus
     permit(broker, "ops")
     leave_session(broker)
     api(broker, "DELETE", "users/ops")
     publish(broker, "amq.topic", "prices")
-    if how == "flag":
-        api(broker, "PUT", "behaviours/reserved-user-names", {"enabled": False})
-    create(broker, "?adopt=true" if how == "adopt" else "")
+    create(broker, "?adopt=true")
     with device(broker) as client:
         assert client.receive().payload == b"m"
-
-
-@pytest.mark.heavy
-@pytest.mark.soak
-def test_orphans_of_an_earlier_release(tmp_path, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setenv("ISTHMUS_BIN", str(release_binary_or_skip("b81cc1e0")))
-        with Broker(tmp_path / "data") as old:
-            leave_services(old)
-            old.stop()
-    with Broker(tmp_path / "data") as broker:
-        create(broker)
-        assert owners(broker) == {"ops (deleted)"}

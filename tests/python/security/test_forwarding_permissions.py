@@ -30,13 +30,11 @@ def sensor(own_isthmus):
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_a_route_to_other_topics_is_refused_with_the_flag(own_isthmus, sensor, route):
+def test_a_route_to_other_topics_is_refused(sensor, route):
     sensor.channel().queue_declare("allowed", arguments=DLX | {KEY: "readings.late"})
     sensor.channel().exchange_bind("amq.direct", "amq.fanout")
     with channel_closes(403, "in exchange 'amq.topic'"):
         ROUTES[route](sensor.channel())
-    api(own_isthmus, "PUT", "behaviours/forwarding-permissions", {"enabled": False})
-    ROUTES[route](sensor.channel())
 
 
 def test_a_policy_is_refused_too(own_isthmus, sensor):

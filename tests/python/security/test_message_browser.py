@@ -1,7 +1,6 @@
 """The tag `message-browser` shows messages, and allows nothing else."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import boto3
 import pytest
@@ -14,7 +13,6 @@ from helpers import channel_closes
 from rawmqtt import Mqtt
 from rawstomp import Stomp
 from rawstream import Code, RawStream
-from releases import release_binary_or_skip
 from test_deleted_users import publish
 from test_management import ask
 from test_mqtt import api
@@ -147,15 +145,3 @@ def assert_protocols_refuse(broker: Broker) -> None:
 def test_nothing_is_consumed_purged_or_moved(broker: Broker) -> None:
     assert_routes_refuse(broker)
     assert_protocols_refuse(broker)
-
-
-@pytest.mark.soak
-@pytest.mark.heavy
-def test_the_previous_release_grants_nothing(tmp_path: Path) -> None:
-    old = Broker(tmp_path / "data", SETTINGS)
-    old.program = release_binary_or_skip("b81cc1e0")
-    with old:
-        fill(old)
-        assert ask(old, "GET", f"{QUEUE}/messages", user=LOGIN).status == 403
-        assert_routes_refuse(old)
-        assert_protocols_refuse(old)

@@ -95,15 +95,6 @@ def test_other_routes_need_an_administrator(broker):
     assert ask(broker, "POST", "definitions", {"policies": [policy]}, "root:secret").status == 204
 
 
-def test_without_the_flag_the_tag_is_enough(broker):
-    api(broker, "PUT", "behaviours/policy-permissions", {"enabled": False})
-    try:
-        assert set_policy(broker, "shop", "^payroll$", {DLX: "shop.dead"}).status in (201, 204)
-        assert set_policy(broker, "shop", "^payroll$", {"expiry-queue": "shop.a"}).status == 403
-    finally:
-        api(broker, "PUT", "behaviours/policy-permissions", {"enabled": True})
-
-
 def test_an_upstream_set_cannot_redirect_an_existing_policy(broker):
     path = "parameters/federation-upstream-set/%2F/shared"
     body = {"value": [{"upstream": "plain", "queue": "payroll"}]}

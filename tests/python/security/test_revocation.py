@@ -319,5 +319,3 @@ def test_a_durable_subscription_is_private(own_isthmus):
             with channel_closes(403, "belongs to another user"):
                 getattr(connection.channel(), method)(queue)
         assert api(broker, "DELETE", f"queues/%2F/{queue}/contents")[0] == 204
-        api(broker, "PUT", "behaviours/private-subscriptions", {"enabled": False})
-        assert connection.channel().basic_get(queue)[0] is None

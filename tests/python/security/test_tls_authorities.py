@@ -126,16 +126,16 @@ def test_a_ca_with_the_same_name_and_another_key_is_not_revoked(pki: Factories) 
 
 
 @pytest.mark.parametrize("place", ["issuer", "root", "legacy"])
-def test_the_flag_refuses_an_expired_ca(pki: Factories, place: str) -> None:
-    expired = pki.factory("expired", valid_s=EXPIRED, is_self_signed=place == "root")
-    issuer = pki.factory(issuer=expired) if place == "root" else expired
-    settings = pki.trusting(pki.ca, expired, issuer) | TICKETS
+def test_an_expired_ca_admits_nobody(pki: Factories, place: str) -> None:
+    valid_s = 15
+    expires_at = time.time() + valid_s
+    expiring = pki.factory("expired", valid_s=(-DAY_S, valid_s), is_self_signed=place == "root")
+    issuer = pki.factory(issuer=expiring) if place == "root" else expiring
+    settings = pki.trusting(pki.ca, expiring, issuer) | TICKETS
     settings["tls.legacy_client_certificates"] = str(place == "legacy").lower()
     version = 1 if place == "legacy" else 3
     with Broker(pki.directory / "data", settings) as broker:
         add_users(broker, "device")
-        cli(broker, "behaviours", "disable", "fleet-protection")
-        eventually(lambda: "It still admits clients" in findings(broker, "certificate"))
         sessions = {}
         for tls in TLS12, TLS13:
             context = pki.device(issuer, tls=tls, version=version)
@@ -144,7 +144,7 @@ def test_the_flag_refuses_an_expired_ca(pki: Factories, place: str) -> None:
             with connect(broker, context, session=session) as second:
                 assert second.socket.session_reused
                 sessions[context] = second.socket.session
-        cli(broker, "behaviours", "enable", "fleet-protection")
+        time.sleep(max(0, expires_at + 2 - time.time()))
         for context, session in sessions.items():
             assert not admits(broker, context, session=session)
             assert not admits(broker, context)

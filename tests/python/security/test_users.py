@@ -140,21 +140,7 @@ def test_a_scope_may_name_routing_keys(broker, provider, name):
             channel.basic_publish("amq.topic", "old.eu", b"2")
 
 
-@pytest.fixture
-def disable(broker):
-    """Disables a behaviour flag until the test ends."""
-    flags = []
-
-    def disable_flag(flag):
-        flags.append(flag)
-        assert api(broker, "PUT", f"behaviours/{flag}", {"enabled": False})[0] < 300
-
-    yield disable_flag
-    for flag in flags:
-        assert api(broker, "PUT", f"behaviours/{flag}", {"enabled": True})[0] < 300
-
-
-def test_topic_exchanges_need_a_scope_with_a_routing_key(broker, provider, name, disable):
+def test_topic_exchanges_need_a_scope_with_a_routing_key(broker, provider, name):
     token = provider.token("isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*")
     with with_token(broker, token) as connection:
         channel = connection.channel()
@@ -177,15 +163,9 @@ def test_topic_exchanges_need_a_scope_with_a_routing_key(broker, provider, name,
                 channel.basic_publish(exchange, "key", b"")
                 channel.tx_rollback()
             channel = connection.channel()
-    disable("oauth-routing-keys")
-    with with_token(broker, token) as connection:
-        channel = connection.channel()
-        channel.queue_bind(name, name, "#")
-        channel.confirm_delivery()
-        channel.basic_publish(name, "key", b"", mandatory=True)
 
 
-def test_a_subscriber_of_an_exchange_needs_permissions_on_its_queue(broker, provider, disable):
+def test_a_subscriber_of_an_exchange_needs_permissions_on_its_queue(broker, provider):
     def client(more=""):
         token = provider.token(f"isthmus.read:*/amq.*/* {more}")
         return Stomp(broker.ports["stomp"], login="ann", passcode=token)
@@ -196,9 +176,6 @@ def test_a_subscriber_of_an_exchange_needs_permissions_on_its_queue(broker, prov
         assert "stomp-subscription-" in reader.refused("SUBSCRIBE", **exchange)
     scopes = [f"isthmus.{it}:*/stomp-subscription-*" for it in ("configure", "write", "read")]
     with client(" ".join(scopes)) as reader:
-        reader.request("SUBSCRIBE", **exchange)
-    disable("exchange-subscriptions")
-    with client() as reader:
         reader.request("SUBSCRIBE", **exchange)
 
 

@@ -170,7 +170,7 @@ fn put_annotations(out: &mut Vec<u8>, annotations: &Annotations) {
         marked_for,
         stamp,
         headers,
-        // Older members could not read it.
+        // The envelope has no field for it.
         redriven_at: _,
     } = annotations;
     for text in [exchange, routing_key, mark, marked_for] {
