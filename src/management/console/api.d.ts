@@ -349,16 +349,6 @@ export interface BackupSummary {
   /** The name of the recovery key that also opens it. */
   recovery_key: string | null
 }
-/** A new default that is disabled in upgraded data directories. */
-export interface BehaviourFlag {
-  /** Whether the cluster's data format allows enabling it. Releases before 0.5 do not say. */
-  available: boolean
-  description: string
-  enabled: boolean
-  name: string
-  /** What to do before enabling it. */
-  preparation: string | null
-}
 export interface Binding {
   arguments: Record<string, unknown>
   destination: string
@@ -1048,7 +1038,6 @@ export interface DeclareQueue {
 }
 /** Definitions in RabbitMQ's format. */
 export interface DefinitionsDocument {
-  behaviours?: Record<string, unknown>[]
   bindings?: Record<string, unknown>[]
   data_streams?: Record<string, unknown>[]
   delivery_streams?: Record<string, unknown>[]
@@ -1689,10 +1678,14 @@ export interface IamUser {
   vhost: string | null
 }
 /** What an import would do, and how the broker differs from the document. */
+export interface ImportConversion {
+  action: 'pause' | 'convert' | 'review'
+  detail: string
+  object: string
+}
 export interface ImportPreview {
   differences: Difference[]
-  /** The enabled behaviour flags that it would disable. */
-  disabled_behaviours: string[]
+  conversions: ImportConversion[]
   effects: PolicyEffects
   /** What the import would skip. The broker can refuse more, for example at a limit. */
   left_out: LeftOut[]
@@ -3208,9 +3201,6 @@ export interface SendSqsMessage {
   delay_seconds?: number | null
   /** The message group; FIFO queues require it. */
   group_id?: string | null
-}
-export interface SetBehaviourFlag {
-  enabled: boolean
 }
 export interface SetBlock {
   /** Without it, the block is permanent. */

@@ -42,7 +42,7 @@ export class History {
     const { timestamps, series } = await /** @type {Promise<Api.StatsHistory>} */ (
       get(`${this.path}?series=${this.names.join(',')}${from}`))
       .catch((error) => {
-        // While nodes are upgraded one by one, an older one may lead, which keeps no history.
+        // The object has been deleted, which its page reports.
         if (error.status === 404) return { timestamps: [], series: {} }
         throw error
       })

@@ -100,7 +100,7 @@ async function update() {
     const batch = due.splice(0, CHECKS_PER_REQUEST)
     /** @type {Promise<Api.AccessResult[]>} */
     const request = change('POST', 'access-checks', /** @satisfies {Api.AccessChecks} */ ({ checks: batch.map(({ check }) => check) }))
-    // An older leader lacks this route, and the page reports outages.
+    // The page reports outages.
     const results = await request.catch(() => [])
     results.forEach(({ reason }, i) => { batch[i].answer.reason = reason })
     guardedButtons().forEach(applyGuard)

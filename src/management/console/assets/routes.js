@@ -106,9 +106,9 @@ export const PAGES = [
   { page: 'definitions', label: 'Definitions', icon: 'file', open: definitions },
 ]
 
-/** Addresses of RabbitMQ's console and of earlier releases. */
+/** Addresses of RabbitMQ's console. */
 const ALIASES = new Map(Object.entries({
-  '': 'overview', start: 'overview', activity: 'audit-log', channels: 'connections', nodes: 'cluster',
+  '': 'overview', channels: 'connections', nodes: 'cluster',
   shovels: 'bridges', 'dynamic-shovels': 'bridges', 'federation-upstreams': 'federation',
 }))
 

@@ -52,9 +52,7 @@ async function fromBroker(text) {
         detail: [match.detail, match.vhost && match.vhost !== '/' && `in ${match.vhost}`].filter(Boolean).join(' · ') })) }
     }) }
   } catch (error) {
-    const { status, message } = /** @type {import('../api.js').ApiError} */ (error)
-    return { groups: [], problem: status === 404 ? 'Only pages are searched until the leader node is upgraded.'
-      : `Search failed: ${message}` }
+    return { groups: [], problem: `Search failed: ${/** @type {Error} */ (error).message}` }
   }
 }
 

@@ -92,9 +92,8 @@ export function auditLog() {
 
   async function refresh() {
     await list.refresh()
-    // A leader with an older release has no status.
-    const status = await /** @type {Promise<Api.AuditLogStatus>} */ (get('activity/status')).catch(() => null)
-    if (!status) return
+    /** @type {Api.AuditLogStatus} */
+    const status = await get('activity/status')
     setText(description, `Who changed definitions and deleted messages. Entries are kept for ${duration(status.retention_seconds)}, ` +
       `up to ${bytes(status.bytes_max)}; ${bytes(status.bytes)} is in use.`)
     notices.update(

@@ -14,7 +14,7 @@ import { describeChange, effectsNotice, lossOf } from './policies/effects.js'
 
 /** @type {Record<string, string>} those whose name in the document is not the label */
 const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
-  sms: 'SMS settings', behaviours: 'Behaviour flags' }
+  sms: 'SMS settings' }
 
 /** The parameters that an import leaves paused. */
 const PAUSED = [
@@ -106,21 +106,18 @@ async function read(file) {
  * @param {(leftOut: Api.LeftOut[]) => void} show
  */
 async function confirm({ text, document }, name, target, show) {
-  /** @type {Promise<Api.ImportPreview>} */
-  const request = change('POST', target.replace('definitions', 'definitions-preview'), text)
-  // An older leader has no such route.
-  const preview = await request.catch((error) => error.status === 404 ? null : Promise.reject(error))
+  /** @type {Api.ImportPreview} */
+  const preview = await change('POST', target.replace('definitions', 'definitions-preview'), text)
   /** @type {[string, string][]} */
   const found = Object.entries(document).flatMap(([section, entries]) =>
     Array.isArray(entries) && entries.length > 0 ? [[labelOf(section), count(entries.length)]] : [])
   ask({
     title: `Import ${name}`, action: 'Import', done: '', isWide: true,
-    isDangerous: Boolean(lossOf(preview?.effects) || preview?.disabled_behaviours.length ||
-      preview?.removed_passwords.length || preview?.removes_last_administrator),
+    isDangerous: Boolean(lossOf(preview.effects) || preview.removed_passwords.length || preview.removes_last_administrator),
     content: [
       found.length > 0 ? properties(found, { isNarrow: true }).node
         : notice('warning', 'The file contains no definitions.'),
-      ...preview ? consequences(preview) : [],
+      ...consequences(preview),
       notice('info', 'Existing users, permissions, policies, limits, topics and subscriptions are replaced. ',
         'Existing queues and exchanges are not changed.')],
     // The text as it is: JavaScript would round large integers.
@@ -138,21 +135,26 @@ const group = (title, items, isOpen = true) => items.length > 0 && optional(`${t
   el('ul', {}, ...items.slice(0, LISTED_MAX),
     items.length > LISTED_MAX && el('li', { class: 'muted' }, `and ${count(items.length - LISTED_MAX)} more`)))
 
-/** @param {Api.ImportPreview} preview */
-function consequences({ effects, disabled_behaviours: flags, differences, left_out: leftOut, unknown_fields: unknown,
+/** A leader with release 0.5 sends no `conversions`. @param {Api.ImportPreview} preview */
+function consequences({ effects, conversions = [], differences, left_out: leftOut, unknown_fields: unknown,
   removed_passwords: lockedOut, removes_last_administrator: removesLast }) {
   /** @param {Api.Difference['kind']} wanted */
   const of = (wanted) => differences.filter(({ kind }) => kind === wanted)
     .map(({ section, object, values }) => item(section, object, values.map(describeChange).join('; ')))
   /** @param {Api.LeftOut} entry */
   const problem = ({ section, object, field, reason }) => item(section, object, field ? `${field}: ${reason}` : reason)
+  /** @param {Api.ImportConversion['action']} wanted */
+  const converted = (wanted) => conversions.filter(({ action }) => action === wanted)
+    .map(({ object, detail }) => el('li', {}, el('b', {}, object), `: ${detail}`))
   return [
     effectsNotice(effects),
-    flags.length > 0 && notice('danger', `This disables behaviour flags: ${flags.join(', ')}.`),
     removesLast && notice('danger', 'This removes the last administrator. Recovery needs a restart of every node.'),
     lockedOut.length > 0 && notice('danger', `This removes the password of ${lockedOut.slice(0, LISTED_MAX).join(', ')}`,
       lockedOut.length > LISTED_MAX ? ` and ${count(lockedOut.length - LISTED_MAX)} more.` : '.'),
     differences.length === 0 && notice('ok', 'The broker matches the file.'),
+    group('Converted from an earlier release, and paused', converted('pause')),
+    group('Converted from an earlier release', converted('convert')),
+    group('To review, because their effect has changed', converted('review')),
     group('Changed', of('changed')),
     group('Different, and cannot be changed', of('conflict')),
     group('Skipped', leftOut.filter((entry) => !isPaused(entry)).map(problem)),

@@ -53,8 +53,8 @@ export function encryption() {
   for (const one of rotations) one.hidden = true
 
   async function refresh() {
-    const [response, findings] = await Promise.all([getStatus(), getFindings(ABOUT).catch(() => [])])
-    if (!response) return body.update(notice('info', 'The status is available once the leader node is upgraded.'))
+    const [response, findings] = await Promise.all([/** @type {Promise<Api.EncryptionReport>} */ (get('encryption')),
+      getFindings(ABOUT).catch(() => [])])
     nodes = response.nodes
     // The cards show a conversion and its error.
     const own = findings.filter(({ kind }) => ENCRYPTION_FINDINGS.includes(kind) &&
@@ -77,10 +77,6 @@ export function encryption() {
     actions: rotations, content: [notices.node, body.node], refresh,
   }
 }
-
-/** @returns {Promise<Api.EncryptionReport | null>} `null` if the leader runs an earlier release */
-const getStatus = () => /** @type {Promise<Api.EncryptionReport>} */ (get('encryption'))
-  .catch((error) => error.status === 404 ? null : Promise.reject(error))
 
 function setupCard() {
   const step = (/** @type {string} */ text, /** @type {import('../dom.js').Child} */ code = null) =>
@@ -137,8 +133,7 @@ function nodeCard(name) {
     patch(state, stateBadge(node.state))
     patch(messages, isConverting(node) && progress(node),
       error && notice('danger', el('b', {}, node.state === 'unreachable' ? 'No status: ' : 'Failed, and will be retried: '), error),
-      node.recovery_key && el('p', { class: 'muted' }, 'Recovery key: ', el('code', {}, node.recovery_key)),
-      !error && !node.keys && notice('info', 'This node runs an earlier release, which has no encryption.'))
+      node.recovery_key && el('p', { class: 'muted' }, 'Recovery key: ', el('code', {}, node.recovery_key)))
     /** @type {Row[]} */
     const rows = (node.keys ?? []).map((key) => ({ key, files: key.files, bytes: key.bytes })).reverse()
     keys.update(files > 0 ? [...rows, { key: null, files, bytes: size }] : rows)

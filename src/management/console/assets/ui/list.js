@@ -68,7 +68,7 @@ const TYPING_MS = 150
  * @param {Options<Row> & { path: (vhost: string) => string }} options `path` may have a query
  */
 export function serverList(options) {
-  return list(options, async (selection) => {
+  return list(options, (selection) => {
     const { page, name, sort, isReverse } = selection
     const words = new URLSearchParams({ page: String(page), page_size: String(PAGE_SIZE), name, sort,
       sort_reverse: String(isReverse) })
@@ -78,10 +78,7 @@ export function serverList(options) {
     const merged = new URLSearchParams(all.filter(Boolean).join('&'))
     // The API takes each of these once, with commas.
     for (const key of ['having', 'without']) if (merged.has(key)) merged.set(key, merged.getAll(key).join())
-    /** @type {Api.Page<Row> | Row[]} */
-    const answer = await get(`${path}?${merged}`)
-    // An older leader does not page every list.
-    return Array.isArray(answer) ? pageOf(answer, options, selection) : answer
+    return /** @type {Promise<Api.Page<Row>>} */ (get(`${path}?${merged}`))
   })
 }
 

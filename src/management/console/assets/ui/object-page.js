@@ -15,10 +15,9 @@ import { card, emptyState, slot } from './card.js'
  * @param {Parameters<typeof emptyState>[0]} missing what a 404 means
  */
 function refusal(error, missing) {
-  if (!(error instanceof ApiError) || ![403, 404, 405].includes(error.status)) throw error
+  if (!(error instanceof ApiError) || ![403, 404].includes(error.status)) throw error
   return card({}, emptyState(error.status === 404 ? missing
-    : error.status === 403 ? { icon: 'lock', title: 'You do not have permission to see this', text: error.message }
-      : { icon: 'clock', title: 'Not available yet', text: 'This needs a newer version on the leader node.' }))
+    : { icon: 'lock', title: 'You do not have permission to see this', text: error.message }))
 }
 
 /** A view that says why if it cannot be loaded. @param {View} view @returns {View} */
@@ -26,7 +25,7 @@ export function explained({ content, refresh }) {
   const [body, reason] = [el('div', { class: 'stack' }, ...content), slot()]
   return { content: [reason.node, body], refresh: async () => {
     const refused = await refresh().then(() => null, (error) => refusal(error, { icon: 'search', title: 'Not found',
-      text: 'It may have been deleted, or the leader node may run an older version.' }))
+      text: 'It may have been deleted.' }))
     reason.update(refused)
     body.hidden = refused !== null
   } }

@@ -115,7 +115,7 @@ test('search leads to every kind', async (context) => {
   await cell("region = 'eu'").waitFor()
 })
 
-test('search works by keyboard, and finds pages under an older leader', async () => {
+test('search works by keyboard, and finds pages if the request fails', async () => {
   const { page } = s
   await page.keyboard.press('/')
   await page.keyboard.type('needle-')
@@ -126,12 +126,12 @@ test('search works by keyboard, and finds pages under an older leader', async ()
   await page.keyboard.press('Enter')
   await page.getByRole('heading', { name: 'needle-exchange' }).waitFor()
 
-  await page.route(/api\/search/, (route) => route.fulfill({ status: 404, json: { error: 'Not Found' } }), { times: 1 })
+  await page.route(/api\/search/, (route) => route.fulfill({ status: 500, json: { error: 'failed' } }), { times: 1 })
   await box().fill('transact')
-  await page.locator('.results').getByText('Only pages are searched').waitFor()
+  await page.locator('.results').getByText('Search failed').waitFor()
   await page.keyboard.press('Enter')
   await page.getByText('No prepared transactions').waitFor()
-  assert.match(messages.splice(0).join(), /404/)
+  assert.match(messages.splice(0).join(), /500/)
 })
 
 test('a retained payload with markup stays text, and is deleted', async () => {

@@ -114,7 +114,7 @@ test('a bridge that does not exist says so', async () => {
   assert.deepEqual(messages.splice(0).filter((text) => !text.includes('404')), [])
 })
 
-test('the cluster has its node, listeners, flags and name', async () => {
+test('the cluster has its node, listeners and name', async () => {
   const { page } = s
   await open(page, 'cluster')
   await page.getByText('Single node').waitFor()
@@ -131,10 +131,4 @@ test('the cluster has its node, listeners, flags and name', async () => {
 
   await tab('Listeners')
   await page.getByRole('row', { name: /^aws SQS SNS 127\.0\.0\.1:\d+/ }).waitFor()
-  await tab('Behaviour flags')
-  const [{ name }] = await s.api('GET', 'behaviours')
-  await press(`Disable ${name}`)
-  await press('Disable')
-  await page.getByRole('button', { name: `Enable ${name}` }).waitFor()
-  assert.equal((await s.api('GET', 'behaviours'))[0].enabled, false)
 })

@@ -97,7 +97,7 @@ export function userPolicies(name) {
     const exact = `^${name.replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}$`
     /** @type {Api.Page<Api.IamUser>} */
     const answer = await get(path`iam/users?page=1&use_regex=true&name=${exact}`)
-    stored = (answer.items ?? answer).find((/** @type {Api.IamUser} */ user) => user.name === name)
+    stored = answer.items.find((user) => user.name === name)
     clear.hidden = !stored
     cards.update()
   }

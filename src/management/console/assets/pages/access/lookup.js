@@ -18,10 +18,9 @@ export const find = (path) => /** @type {Promise<T>} */ (get(path)).catch((error
 
 /** The length of a list, without loading it. @param {string} path @returns {Promise<number>} */
 export async function total(path) {
-  /** @type {Api.Page<unknown> | unknown[]} */
+  /** @type {Api.Page<unknown>} */
   const answer = await get(`${path}${path.includes('?') ? '&' : '?'}page=1&page_size=1`)
-  // An older leader does not page every list.
-  return Array.isArray(answer) ? answer.length : answer.total_count
+  return answer.total_count
 }
 
 /**

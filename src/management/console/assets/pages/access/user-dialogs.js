@@ -36,14 +36,13 @@ export const loginMethod = (user) => user.password_hash ? 'Password' : 'No passw
 
 /** Only a password that the broker has generated gets a cheap hash. */
 async function passwordField() {
-  // A leader of an earlier release cannot generate passwords.
-  const response = /** @type {Api.GeneratedPasswords | null} */ (await change('POST', 'generated-passwords', {}).catch(() => null))
-  const generated = response?.passwords[0]
-  const input = el('input', { value: generated?.password ?? '', required: true, autocomplete: 'off', spellcheck: 'false',
+  /** @type {Api.GeneratedPasswords} */
+  const { passwords: [generated] } = await change('POST', 'generated-passwords', {})
+  const input = el('input', { value: generated.password, required: true, autocomplete: 'off', spellcheck: 'false',
     class: 'code' })
-  const value = () => generated?.password === input.value
+  const value = () => generated.password === input.value
     ? { password_hash: generated.password_hash, hashing_algorithm: generated.hashing_algorithm } : { password: input.value }
-  const hint = `${generated ? 'Generated; you can type your own. ' : ''}Copy it now: it is not shown again.`
+  const hint = 'Generated; you can type your own. Copy it now: it is not shown again.'
   return { value, node: field('Password', input, hint) }
 }
 

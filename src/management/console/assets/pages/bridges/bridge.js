@@ -167,10 +167,7 @@ function overview(own, latest) {
       error && ['Last error', el('span', { class: 'last-error' }, error.text,
         el('small', {}, ` (${counted(error.count, 'time')}, ${ago(error.at)})`))],
     ])
-    await history.refresh().catch((error) => {
-      // An older leader takes `history` for an action.
-      if (error.status !== 405) throw error
-    })
+    await history.refresh()
     for (const one of charts) one.update()
   }
   return { content: [grid(...charts.map((one) => one.node)), card({ title: 'Details' }, details.node)], refresh }

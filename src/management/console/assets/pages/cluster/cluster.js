@@ -1,4 +1,4 @@
-// The cluster: its nodes, listeners, backups, alerts and behaviour flags. The page also works without a leader.
+// The cluster: its nodes, listeners, backups and alerts. The page also works without a leader.
 
 import { get } from '../../api.js'
 import { el, field, patch, setText } from '../../dom.js'
@@ -14,7 +14,6 @@ import { may } from '../../user.js'
 import { findingNotices, getFindings, healthBadge } from '../overview/findings.js'
 import { alerts } from './alerts.js'
 import { backups } from './backups.js'
-import { behaviours } from './behaviours.js'
 import { diagnostics } from './diagnostics.js'
 import { listeners } from './listeners.js'
 import { getNodes, nodeCard } from './nodes.js'
@@ -33,7 +32,6 @@ export function cluster() {
     { name: 'nodes', label: 'Nodes', open: () => nodeCards(() => known) },
     { name: 'listeners', label: 'Listeners', open: listeners },
     ...may('administrator') ? [{ name: 'backups', label: 'Backups', open: backups }, { name: 'alerts', label: 'Alerts', open: alerts }] : [],
-    { name: 'flags', label: 'Behaviour flags', open: behaviours },
     { name: 'diagnostics', label: 'Diagnostics', open: diagnostics },
   ])
 

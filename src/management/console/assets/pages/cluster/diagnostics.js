@@ -30,7 +30,7 @@ export function diagnostics() {
         button('Reset', () => resetLevel(name), { tag, kind: 'quiet', name: `Reset the log level of ${name}` })) },
     ],
     empty: emptyState({ icon: 'server', title: 'Log levels are not available', text: may('monitoring')
-      ? 'This node is not serving clients, or the leader runs an older release.' : 'They require the monitoring tag.' }),
+      ? 'This node is not serving clients.' : 'They require the monitoring tag.' }),
   })
   const bundle = card({ title: 'Support bundle', description: 'Configuration, health and metrics in one file. It contains ' +
     'object names and addresses, but no secrets or messages.' },

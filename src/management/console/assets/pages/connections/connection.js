@@ -57,7 +57,7 @@ function details(current, description) {
       { label: 'Received', value: hasSocket ? bytes(now.recv_oct) : '–', note: perSecond(now.recv_oct_details) },
       { label: 'Sent', value: hasSocket ? bytes(now.send_oct) : '–', note: perSecond(now.send_oct_details) },
     ])
-    view.setCount('channels', now.channels ?? null)
+    view.setCount('channels', now.channels)
     await view.refresh()
   }
   return { content: [numbers.node, view.node], refresh }
@@ -65,7 +65,7 @@ function details(current, description) {
 
 /** @param {Api.Connection} connection @returns {import('../../dom.js').Child} */
 function clientLink(connection) {
-  const { bridge, bridge_vhost: vhost } = connection.client_properties ?? {}
+  const { bridge, bridge_vhost: vhost } = connection.client_properties
   const name = connection.user_provided_name ?? ''
   if (isMqtt(connection)) return el('a', { href: link('mqtt', connection.vhost, name) }, name)
   if (connection.protocol !== 'bridge' || !bridge) return name
@@ -94,7 +94,7 @@ function overview(current) {
       c.ssl && ['Cipher', c.ssl_cipher], c.ssl && ['Client certificate', c.peer_cert_subject],
       typeof c.peer_cert_expires_at === 'number' && [c.peer_cert_expires_at < Date.now() ? 'Certificate expired' : 'Certificate expires', date(c.peer_cert_expires_at)],
     ])
-    const all = Object.entries(c.client_properties ?? {}).map(clientProperty)
+    const all = Object.entries(c.client_properties).map(clientProperty)
     own.update(all)
     own.node.hidden = all.length === 0
     none.hidden = all.length > 0

@@ -72,7 +72,7 @@ export function routeTest(vhost, exchange) {
         { routing_key: key.value, properties: { headers: headers.value() }, payload: payload.value })
       fill(result, verdict(answer), el('ol', { class: 'route-steps' },
         ...answer.steps.map((step) => routed(vhost, step)),
-        ...(answer.forwarding ?? []).map((hop) => forwarded(vhost, hop))))
+        ...answer.forwarding.map((hop) => forwarded(vhost, hop))))
     } catch (error) {
       fill(result, notice('danger', error instanceof Error ? error.message : String(error)))
     }

@@ -100,8 +100,7 @@ export function linksCard(type, vhost, name) {
     /** @type {Promise<Api.FederationLinkDetails[]>} */
     const request = get(`${path`federation-links/${vhost}`}?${new URLSearchParams({ [type]: name })}`)
     const links = await request.catch((error) => {
-      // An older leader has no such route.
-      if (![403, 404].includes(error.status)) throw error
+      if (error.status !== 403) throw error
       isAvailable = false
       return []
     })

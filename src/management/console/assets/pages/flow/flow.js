@@ -127,7 +127,7 @@ function toolbar() {
 function nothing(answer, clear) {
   if (!answer) {
     return emptyState({ icon: 'flow', title: 'No flow map for this virtual host',
-      text: 'It does not exist, you have no permissions in it, or the leader still runs an older version.' })
+      text: 'It does not exist, or you have no permissions in it.' })
   }
   if (query().has('name') || query().has('focus')) {
     return emptyState({ icon: 'search', title: 'No matching objects', actions: [button('Clear filters', clear)] })

@@ -1,6 +1,6 @@
 // The migration of a whole broker, in which messages follow their consumers.
 
-import { ApiError, change, get, path } from '../../api.js'
+import { change, get, path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { count, counted, duration } from '../../format.js'
 import { refreshNow } from '../../poll.js'
@@ -85,7 +85,7 @@ function finish(last) {
     then: (/** @type {Api.FinishMigrationResult[]} */ [result]) => {
       if (!result.finished) return finish(result)
       refreshNow()
-      if (result.kept?.length) inform({ title: 'Messages were not forwarded', isWide: true, content: result.kept.map((text) => el('p', {}, text)) })
+      if (result.kept.length > 0) inform({ title: 'Messages were not forwarded', isWide: true, content: result.kept.map((text) => el('p', {}, text)) })
     },
   })
 }
@@ -161,13 +161,8 @@ export function migrationSection() {
 
   /** Returns the queues that it shows. */
   async function refresh() {
-    /** @type {Promise<Api.MigrationStatus | null>} */
-    const latest = get('migration')
-    const migration = await latest.catch((error) => {
-      // The leader has an earlier release.
-      if (error instanceof ApiError && error.status === 404) return null
-      throw error
-    })
+    /** @type {Api.MigrationStatus | null} */
+    const migration = await get('migration')
     queues = migration?.queues ?? []
     node.hidden = !migration
     list.node.hidden = migration?.state !== 'running'

@@ -33,10 +33,10 @@ const onePerVhost = (all) => [...new Map(all.map((drift) => [`${drift.broker} ${
 
 /** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
-  ...[...new Set(moves.flatMap((move) => move.losses ?? []))].map((text) => notice('danger', el('b', {}, 'Messages may be lost'), el('p', {}, text))),
+  ...[...new Set(moves.flatMap((move) => move.losses))].map((text) => notice('danger', el('b', {}, 'Messages may be lost'), el('p', {}, text))),
   ...onePerVhost(moves.flatMap((move) => move.drift ?? [])).map(driftNotice),
-  ...onePerBroker(moves.filter((move) => move.stranded?.length)).map(strandedNotice),
-  ...[...new Set(moves.flatMap((move) => move.warnings ?? []))].map((text) => notice('warning', el('p', {}, withoutOptions(text)))),
+  ...onePerBroker(moves.filter((move) => move.stranded.length > 0)).map(strandedNotice),
+  ...[...new Set(moves.flatMap((move) => move.warnings))].map((text) => notice('warning', el('p', {}, withoutOptions(text)))),
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
   ...onePerBroker(moves.filter((move) => move.publishers?.length)).map((move) => publishersNotice(move, limit)),
 ]

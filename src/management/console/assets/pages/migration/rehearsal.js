@@ -62,10 +62,8 @@ export function rehearsalCard() {
   const hint = el('p', { class: 'muted' }, 'Run ', el('code', {}, 'isthmus migrate rehearse'),
     ' to compare the old broker’s live traffic with what this broker would do. Its progress and verdicts appear here.')
   async function refresh() {
-    /** @type {Promise<Api.Rehearsal[]>} */
-    const request = get('rehearsals')
-    // A leader of an earlier release has no such route.
-    const all = await request.catch((error) => error.status === 404 ? [] : Promise.reject(error))
+    /** @type {Api.Rehearsal[]} */
+    const all = await get('rehearsals')
     result.update(...all.length > 0 ? all.map(report) : [hint])
   }
   return { node: card({ title: 'Rehearsal' }, result.node), refresh }

@@ -25,7 +25,7 @@ const SEVERITIES = /** @type {const} */ ({
 })
 
 /**
- * The current findings, or those about one object. An older leader ignores the filter.
+ * The current findings, or those about one object.
  * @param {Api.FindingSubject} [about]
  * @returns {Promise<Api.Finding[]>}
  */
@@ -81,7 +81,7 @@ export function findingsCard() {
 export function findingNotices(findings, about) {
   const matches = (/** @type {Api.FindingSubject | null} */ other) => other !== null &&
     Object.entries(about).every(([field, value]) => other[/** @type {keyof Api.FindingSubject} */ (field)] === value)
-  return findings.filter((one) => [one.about, ...one.related ?? []].some(matches)).map((finding) => {
+  return findings.filter((one) => [one.about, ...one.related].some(matches)).map((finding) => {
     const { severity, title, reason, advice } = finding
     // A link to the page that is open would lead nowhere.
     const next = action(finding, location.hash.split('?')[0])
@@ -107,7 +107,7 @@ function row(finding) {
 }
 
 /** @param {Api.Finding} finding @param {string} [here] an address that is not offered */
-function action({ kind, title, about, related = [] }, here) {
+function action({ kind, title, about, related }, here) {
   if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
   if (kind === 'log_time_offset') return button('Correct log time', correctLogTime, { tag: 'administrator' })
   const [label, href] = target(kind, related.length === 1 && related[0].subscription ? related[0] : about)

@@ -66,8 +66,7 @@ export function overview() {
       return
     }
     totals.update(headlines(answer))
-    await Promise.all([traffic.refresh(range().ms),
-      charts.refresh(range().ms, /** @satisfies {keyof Api.Overview} */ ('stream_totals') in answer),
+    await Promise.all([traffic.refresh(range().ms), charts.refresh(range().ms),
       refreshes++ % LISTED_EVERY === 0 && largest.refresh()])
   }
 
@@ -85,8 +84,8 @@ function headlines({ object_totals: objects, queue_totals: queued, stream_totals
   return [
     { label: 'Published', ...perSecond('publish') },
     { label: 'Delivered', ...perSecond('deliver_get') },
-    { label: 'Ready', value: count(queued.messages_ready - (streams?.messages ?? 0)),
-      note: streams?.messages > 0 ? `Streams keep ${count(streams.messages)}` : '' },
+    { label: 'Ready', value: count(queued.messages_ready - streams.messages),
+      note: streams.messages > 0 ? `Streams keep ${count(streams.messages)}` : '' },
     { label: 'Unacknowledged', value: count(queued.messages_unacknowledged) },
     { label: 'Queues', value: count(objects.queues) },
     { label: 'Consumers', value: count(objects.consumers) },
@@ -100,12 +99,12 @@ function totalCharts() {
   /** @type {{ history: History, charts: ReturnType<typeof chart>[] } | undefined} */
   let shown
 
-  /** @param {number} spanMs @param {boolean} hasStreams false with an older leader */
-  async function refresh(spanMs, hasStreams) {
+  /** @param {number} spanMs */
+  async function refresh(spanMs) {
     if (!may('monitoring')) return
     if (shown?.history.spanMs !== spanMs) {
       const history = new History('history', ['publish', 'deliver_get', 'ack'],
-        [hasStreams ? 'messages_ready_in_queues' : 'messages_ready', 'messages_unacknowledged'], spanMs)
+        ['messages_ready_in_queues', 'messages_unacknowledged'], spanMs)
       shown = { history, charts: [
         chart({ title: 'Message rates', lines: ['Published', 'Delivered', 'Acknowledged'], format: rate, unit: '/s',
           series: history.rates }),

@@ -52,14 +52,11 @@ export function trafficByProtocol() {
 
   /** @param {number} spanMs */
   async function refresh(spanMs) {
-    const all = await /** @type {Promise<Api.ProtocolStats[]>} */ (get('traffic')).catch((error) => {
-      // An older leader does not count by protocol.
-      if (error.status === 404) return null
-      throw error
-    })
+    /** @type {Api.ProtocolStats[]} */
+    const all = await get('traffic')
     // It is empty for a user who may not see all virtual hosts.
-    node.hidden = !all?.length
-    if (!all?.length) return
+    node.hidden = all.length === 0
+    if (all.length === 0) return
     protocols.update(all.filter((one) => one.protocol !== 'http' || isUsed(one)))
     const used = all.some(isUsed) ? all.filter(isUsed) : all.slice(0, 1)
     const counts = ['received', 'delivered'].flatMap((name) => used.map(({ protocol }) => `${protocol}_${name}`))

@@ -84,9 +84,8 @@ function policyList(kind) {
 /** @param {Kind} kind @param {Api.Policy} policy */
 async function deletePolicy(kind, { vhost, name }) {
   const target = `${kind.path}/${path`${vhost}/${name}`}`
-  // An older leader has no preview.
-  const effects = await /** @type {Promise<Api.PolicyEffects>} */ (get(`${target}/deletion-preview`))
-    .catch((error) => error.status === 404 ? null : Promise.reject(error))
+  /** @type {Api.PolicyEffects} */
+  const effects = await get(`${target}/deletion-preview`)
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, done: 'Policy deleted.',
     content: [el('p', {}, `Its settings stop applying at once. Where another ${kind.one} matches, that one applies instead.`),

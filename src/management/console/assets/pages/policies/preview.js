@@ -37,13 +37,8 @@ function list(what, { matching, applies_to: applies, items }) {
 function load(base, { vhost, name, policy }) {
   const { pattern, priority, 'apply-to': scope, definition } = policy
   const query = new URLSearchParams({ name, pattern, 'apply-to': String(scope), priority: String(priority) })
-  /** @returns {Promise<Api.PolicyPreview>} */
-  const matches = () => get(`${base}/${path`${vhost}`}/matches?${query}`)
-  if (Object.keys(definition).length === 0) return matches()
-  /** @type {Promise<Api.PolicyPreview>} */
-  const preview = change('POST', `${base}/${path`${vhost}/${name || ' '}`}/preview`, policy)
-  // An older leader has no such route.
-  return preview.catch((error) => error.status === 404 ? matches() : Promise.reject(error))
+  return Object.keys(definition).length === 0 ? get(`${base}/${path`${vhost}`}/matches?${query}`)
+    : change('POST', `${base}/${path`${vhost}/${name || ' '}`}/preview`, policy)
 }
 
 /**

@@ -50,9 +50,8 @@ export function browser(context) {
   const [first, next] = [button('First page', () => turn('')), button('Next', () => turn(found?.next ?? ''))]
   const pager = el('div', { class: 'pager', hidden: true }, summary, actions(first, next))
 
-  /** Bridges of release 0.4 recorded no death. @param {Api.BrowsedMessage} message */
-  const isDeadLetter = ({ deaths, properties }) =>
-    deaths.some((death) => death.queue !== context.name) || Boolean(properties.headers?.['x-isthmus-error'])
+  /** @param {Api.BrowsedMessage} message */
+  const isDeadLetter = ({ deaths }) => deaths.some((death) => death.queue !== context.name)
 
   /** Shows what comes after a place. @param {string} place */
   function turn(place) {

@@ -36,8 +36,6 @@ export function consumersTab({ vhost, name, latest }) {
     path: () => `${path`consumers/${vhost}`}?${new URLSearchParams({ queue: name })}`,
     what: 'consumers', sort: 'consumer_tag', placeholder: 'Filter by tag or selector',
     key: consumerKey,
-    // An older leader lists those of all queues.
-    prepare: (rows) => rows.splice(0, rows.length, ...rows.filter((c) => c.queue.name === name)),
     columns: [
       ...CLIENT_COLUMNS,
       { label: 'Selector', content: (c) => selectorCell(c.selector), sort: 'selector' },

@@ -43,8 +43,8 @@ function details(queue) {
   const policy = (/** @type {string} */ name) => el('a', { href: `${link('policies')}?${new URLSearchParams({ name })}` }, name)
   const time = (/** @type {string | undefined} */ seconds) => seconds && date(Number(seconds) * 1_000)
   const receives = documentOf(queue, 'RedrivePolicy')?.maxReceiveCount
-  const sources = (queue.dead_letter_sources ?? []).slice(0, SOURCES_MAX)
-  const more = (queue.dead_letter_source_count ?? 0) - sources.length
+  const sources = queue.dead_letter_sources.slice(0, SOURCES_MAX)
+  const more = queue.dead_letter_source_count - sources.length
   const owner = queue.owner_pid_details?.name
   const [created, modified] = [time(sqs?.attributes.CreatedTimestamp), time(sqs?.attributes.LastModifiedTimestamp)]
   return [

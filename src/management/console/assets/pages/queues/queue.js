@@ -101,7 +101,7 @@ function content(context, tab, switches) {
 function statistics(queue) {
   const { messages_ready: ready, message_stats: rates } = queue
   const [delayed, pollers] = [queue.messages_delayed ?? 0, queue.pollers ?? 0]
-  const growth = queue.messages_details?.rate ?? 0
+  const growth = queue.messages_details.rate
   const age = queue.oldest_message_age_seconds
   return [
     { label: 'Ready', value: count(ready),

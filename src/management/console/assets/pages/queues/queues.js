@@ -79,7 +79,7 @@ function typeOf(queue) {
 
 /** @param {Api.Queue} queue */
 function trend(queue) {
-  const samples = (queue.messages_ready_details?.samples ?? []).map(({ sample }) => sample).reverse()
+  const samples = (queue.messages_ready_details.samples ?? []).map(({ sample }) => sample).reverse()
   const values = [...samples, queue.messages_ready]
   if (samples.length === 0 || Math.max(...values) === 0) return el('span', { class: 'muted' }, '–')
   const change = queue.messages_ready - values[0]

@@ -10,9 +10,6 @@ import { explained } from '../../ui/object-page.js'
 import { subscribeQueue } from '../topics/subscription-form.js'
 import { subscriptionOptions, subscriptionStatus } from '../topics/subscriptions.js'
 
-/** The account and the name, because clients choose the region. @param {string} arn */
-const queueIn = (arn) => arn.split(':').slice(4).join(':')
-
 /**
  * @param {import('./queue.js').Context} context
  * @param {string} arn of the queue
@@ -25,8 +22,6 @@ export function subscriptionsTab({ vhost, name }, arn) {
     path: () => `topic-subscriptions?${new URLSearchParams({ queue_arn: arn })}`,
     what: 'subscriptions', sort: 'topic', placeholder: 'Filter by topic or ID', actions: [subscribe()],
     key: (/** @type {Api.TopicSubscription} */ s) => s.arn,
-    // An older leader lists those of all endpoints.
-    prepare: (rows) => rows.splice(0, rows.length, ...rows.filter((s) => queueIn(s.endpoint) === queueIn(arn))),
     columns: [
       { label: 'Topic', sort: 'topic', text: (s) => s.topic, href: (s) => link('topics', s.vhost, s.topic),
         note: (s) => s.vhost === vhost ? '' : `in ${s.vhost}` },

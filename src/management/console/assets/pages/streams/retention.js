@@ -29,11 +29,10 @@ function ownPolicy(stream, policies) {
 
 /** @param {{ vhost: string, name: string }} target */
 export async function editRetention({ vhost, name }) {
-  const [stream, policies, operatorPolicies, flags] = /** @type {[Api.Stream, Api.Policy[], Api.Policy[], Api.BehaviourFlag[]]} */ (
-    await Promise.all([streamPath({ vhost, name }), path`policies/${vhost}`, path`operator-policies/${vhost}`, 'behaviours'].map(get)))
+  const [stream, policies, operatorPolicies] = /** @type {[Api.Stream, Api.Policy[], Api.Policy[]]} */ (
+    await Promise.all([streamPath({ vhost, name }), path`policies/${vhost}`, path`operator-policies/${vhost}`].map(get)))
   const policy = ownPolicy(stream, policies)
   const operator = operatorPolicies.find((one) => one.name === stream.operator_policy)
-  const canRaise = flags.some((flag) => flag.name === 'stream-policy-retention' && flag.enabled)
   const age = secondsField('Maximum age', { value: stream.max_age_seconds, min: 1, placeholder: 'Unlimited', unit: 'days' })
   const size = bytesField('Maximum size', { value: stream.max_bytes, min: 1, placeholder: 'Unlimited', unit: 'GiB' })
 
@@ -47,10 +46,9 @@ export async function editRetention({ vhost, name }) {
   function checked(key, value, parse, format) {
     const [cap, declared] = [operator?.definition[key], stream.arguments[`x-${key}`]].map((one) => one === undefined ? null : parse(one))
     if (cap !== null && (value ?? Infinity) > cap) throw new Error(`The operator policy ${operator?.name} allows at most ${format(cap)}.`)
-    if (declared === null) return value
-    const origin = `The stream was declared with a limit of ${format(declared)}`
-    if (value === null) throw new Error(`${origin}, which cannot be removed. Enter a higher limit instead.`)
-    if (value > declared && !canRaise) throw new Error(`${origin}. To raise it, enable the flag stream-policy-retention on the Cluster page.`)
+    if (declared !== null && value === null) {
+      throw new Error(`The stream was declared with a limit of ${format(declared)}, which cannot be removed. Enter a higher limit instead.`)
+    }
     return value
   }
 

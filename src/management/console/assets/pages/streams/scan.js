@@ -34,8 +34,6 @@ export class Scan {
       this.skipped.push(`${source.shard}: ${error.message}`)
       return null
     })
-    // An older leader ignores the conditions.
-    if (page && page.looked_at === undefined) throw new Error('Searching requires a newer version on the leader node.')
     this.#cursors.shift()
     if (!page) return
     const { messages, looked_at: searched, next, remaining } = page

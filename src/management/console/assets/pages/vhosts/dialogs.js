@@ -12,7 +12,7 @@ export async function editVhost(vhost) {
   const taken = vhost ? [] : await vhostNames()
   const name = el('input', { value: vhost?.name, required: true, maxlength: 255, autocapitalize: 'none', spellcheck: 'false' })
   const description = el('input', { value: vhost?.description })
-  const tags = el('input', { value: vhost?.tags?.join(', '), autocapitalize: 'none', spellcheck: 'false' })
+  const tags = el('input', { value: vhost?.tags.join(', '), autocapitalize: 'none', spellcheck: 'false' })
   const type = choice('Default queue type', [
     { name: 'classic', label: 'Classic', hint: 'For queues declared without a type.' },
     { name: 'quorum', label: 'Quorum', hint: 'For applications that expect RabbitMQ’s quorum queues.' },

@@ -18,7 +18,7 @@ import { deleteVhost, editVhost } from './dialogs.js'
 const queueType = (vhost) => vhost.default_queue_type.replace(/^./, (first) => first.toUpperCase())
 
 /** @param {Api.Vhost} vhost */
-const ready = (vhost) => count(vhost.messages_ready_in_queues ?? vhost.messages_ready)
+const ready = (vhost) => count(vhost.messages_ready_in_queues)
 
 /** @param {Api.Vhost} vhost */
 const protection = (vhost) => vhost.protected_from_deletion && badge('Protected', 'info')
@@ -83,7 +83,7 @@ export function vhost({ names: [name] }) {
     numbers.update([{ label: 'Queues', value: count(queues) }, { label: 'Connections', value: count(connections) },
       { label: 'Ready', value: ready(found) },
       { label: 'Unacknowledged', value: count(found.messages_unacknowledged) }])
-    details.update([['Description', found.description], ['Tags', found.tags?.length ? badges(...tagBadges(found)) : null],
+    details.update([['Description', found.description], ['Tags', found.tags.length ? badges(...tagBadges(found)) : null],
       ['Default queue type', queueType(found)], ['Deletion protection', found.protected_from_deletion ? 'On' : 'Off']])
     limits.update(/** @type {Record<string, number>} */ (set?.value ?? {}),
       { 'max-connections': connections, 'max-queues': queues })
