@@ -22,9 +22,8 @@ pub struct DefaultUser {
 impl Item {
     /// Whether a broker that runs the whole plan would allow more than the source.
     pub fn widens_access(&self) -> bool {
-        // These concern only `migrate apply`: such a broker has the plan's settings and flags.
-        let of_apply = [WiderAccess::ExchangeSubscriptions, WiderAccess::OauthRoutingKeys];
-        self.wider_access.is_some_and(|kind| !of_apply.contains(&kind))
+        // That kind concerns only `migrate apply`: such a broker has the plan's settings.
+        self.wider_access.is_some_and(|kind| kind != WiderAccess::ExchangeSubscriptions)
     }
 
     /// Whether it is manual or unsupported.
@@ -74,9 +73,6 @@ impl Plan {
                 user.retain(|field, _| !["password_hash", "hashing_algorithm"].contains(&&**field));
                 user.insert("password".to_owned(), password.as_str().into());
             }
-        }
-        if self.items.iter().any(|item| item.wider_access == Some(WiderAccess::OauthRoutingKeys)) {
-            self.define("behaviours", json!({ "name": "oauth-routing-keys", "enabled": true }));
         }
         // It would remain when the source later requires logins.
         if matches!(self.kind, Some(Kind::Mosquitto | Kind::ActiveMq | Kind::Artemis)) {

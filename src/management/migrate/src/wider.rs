@@ -18,8 +18,6 @@ pub enum WiderAccess {
     ConsoleWebsockets,
     /// RabbitMQ's `ssl_options.depth`.
     CertificateDepth,
-    /// OAuth 2.0 scopes must name routing keys.
-    OauthRoutingKeys,
     /// A subscriber must be allowed to declare its queue.
     ExchangeSubscriptions,
     /// RabbitMQ's `{client_id}` has one notation.
@@ -38,10 +36,6 @@ impl WiderAccess {
                 "The console's listener serves WebSocket clients without a client certificate"
             }
             Self::CertificateDepth => "Certificate chains longer than depth allows are accepted",
-            Self::OauthRoutingKeys => {
-                "A scope without a routing key grants all routing keys of topic exchanges, on an \
-                 upgraded broker whose behaviour flag oauth-routing-keys is disabled"
-            }
             Self::ExchangeSubscriptions => {
                 "Read permission on an exchange allows MQTT and STOMP subscriptions without \
                  permissions on a queue, on a broker that lacks auth.subscription_permissions"

@@ -231,21 +231,25 @@ fn certificate_only_listeners_take_no_passwords() {
 }
 
 #[test]
-fn rabbitmqs_tls_and_token_restrictions_fail_closed() {
+fn rabbitmqs_tls_restrictions_fail_closed() {
     let tls = "listeners.ssl.1 = 5671\nssl_options.certfile = c\nssl_options.cacertfile = a\n\
                ssl_options.verify = verify_peer\n";
-    let oauth = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = r\n\
-                 auth_oauth2.jwks_url = https://example.com/keys";
     withheld(rabbitmq(&format!("{tls}ssl_options.depth = 10")), &[]);
     for (lines, kind, key, value) in [
         ("ssl_options.depth = 1", WiderAccess::CertificateDepth, "listeners.amqps", json!("off")),
         ("listeners.tcp = none", WiderAccess::ConsoleWebsockets, "listeners.http", json!("off")),
-        (oauth, WiderAccess::OauthRoutingKeys, "auth.backends", json!(["internal"])),
     ] {
         let plan = rabbitmq(&format!("{tls}{lines}"));
         assert_ne!(setting(&plan, key), value);
         assert_eq!(setting(&withheld(plan, &[kind]), key), value);
     }
+}
+
+#[test]
+fn rabbitmqs_oauth_backend_does_not_widen_access() {
+    let oauth = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = r\n\
+                 auth_oauth2.jwks_url = https://example.com/keys";
+    assert_eq!(setting(&withheld(rabbitmq(oauth), &[]), "auth.backends"), json!(["oauth2"]));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use super::ldap;
 use super::source::Source;
 use crate::conf::{Entry, Limit};
-use crate::wider::{WiderAccess, Withheld};
 use crate::{Outcome, Plan};
 
 /// Sets `auth.backends`; returns whether internal users may log in.
@@ -27,11 +26,9 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) -> bool {
                 ("ldap", Outcome::Changed, "; a query that the files do not set allows everything")
             }),
             Some("http") => http(source, plan).map(|()| ("http", Outcome::Same, "")),
-            Some("oauth2" | "oauth") => oauth2(source, plan).map(|()| {
-                let part = Withheld::Backend("oauth2".to_owned());
-                plan.note_wider(WiderAccess::OauthRoutingKeys, parts[0].1.origin.clone(), part);
-                ("oauth2", Outcome::Same, "")
-            }),
+            Some("oauth2" | "oauth") => {
+                oauth2(source, plan).map(|()| ("oauth2", Outcome::Same, ""))
+            }
             _ => Err("Isthmus has only internal, ldap, http and oauth2"),
         };
         for (_, entry) in parts {

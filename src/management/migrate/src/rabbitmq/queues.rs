@@ -31,7 +31,7 @@ pub(super) fn classify(queue: &mut Object) {
     }
 }
 
-/// Whether RabbitMQ applies a policy to no queue, while an upgraded Isthmus may apply it.
+/// Whether RabbitMQ applies a policy to no queue, while Isthmus may apply it.
 pub(super) fn is_inactive(policy: &Value) -> bool {
     let has = |key: &str| !policy["definition"][key].is_null();
     policy["apply-to"] == "classic_queues" && (has("delivery-limit") || has("dead-letter-strategy"))
