@@ -29,7 +29,6 @@ pub struct BackupSummary {
     /// The name of the master key that a restore needs, if the backup is encrypted.
     pub master_key: Option<String>,
     /// The name of the recovery key that also opens it.
-    #[serde(default)]
     pub recovery_key: Option<String>,
 }
 

@@ -163,7 +163,6 @@ pub struct FunctionFailure {
 
 /// Totals since this node started the bridge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct BridgeCounts {
     pub forwarded: u64,
     pub bytes: u64,

@@ -17,7 +17,7 @@ pub struct ClockReport {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeClock {
     pub name: String,
-    /// Null if the node is unreachable or runs an earlier release.
+    /// Null if the node is unreachable.
     pub offset_ms: Option<i64>,
 }
 

@@ -29,7 +29,6 @@ pub enum ClusterState {
 
 /// The cluster as the responding member sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct ClusterView {
     /// The cluster's ID.
     pub cluster: Option<String>,
@@ -78,7 +77,6 @@ pub enum ClusterDrain {
 
 /// Only the leader knows the optional fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct ClusterMember {
     /// The member ID. A node that lost its data gets a new one.
     pub member: u64,
@@ -147,7 +145,6 @@ pub struct ReplicaPromotion {
     pub cluster: String,
     pub drained: OldSiteDrained,
     /// Whether the old cluster is fenced when it reaches this node.
-    #[serde(default)]
     pub fences: bool,
 }
 

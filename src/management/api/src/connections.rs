@@ -4,24 +4,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Object;
-use crate::lenient::null_as_empty;
 use crate::stats::RateDetails;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Connection {
     pub name: String,
     /// The client ID or the name that the client has provided, or else `name`.
-    #[serde(default)]
     pub client: String,
-    #[serde(default)]
     pub node: String,
     /// `network`, or `direct` within the broker.
-    #[serde(default)]
     pub r#type: String,
     /// Empty until the client has logged in.
-    #[serde(deserialize_with = "null_as_empty")]
     pub user: String,
-    #[serde(deserialize_with = "null_as_empty")]
     pub vhost: String,
     pub protocol: String,
     /// `opening` or `running`.
@@ -35,10 +29,8 @@ pub struct Connection {
     /// In milliseconds since 1970.
     pub connected_at: u64,
     pub recv_oct: u64,
-    #[serde(default)]
     pub recv_oct_details: RateDetails,
     pub send_oct: u64,
-    #[serde(default)]
     pub send_oct_details: RateDetails,
     pub ssl: bool,
     pub ssl_protocol: Option<String>,
@@ -49,9 +41,7 @@ pub struct Connection {
     /// 1970. Absent without a client certificate, and behind a TLS proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_cert_expires_at: Option<u64>,
-    #[serde(default)]
     pub client_properties: Object,
-    #[serde(default)]
     pub channels: usize,
     /// The heartbeat timeout in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -190,7 +180,6 @@ pub struct ChannelRef {
     pub node: String,
     pub user: Option<String>,
     pub connection_name: String,
-    #[serde(default)]
     pub protocol: String,
     pub peer_host: String,
     pub peer_port: u16,

@@ -12,11 +12,10 @@ use crate::common::Object;
 pub const BYTES_MAX: usize = 32 << 20;
 
 /// The sections of a document, with the fields that identify an object in each.
-const IDENTIFIED_BY: [(&str, &[&str]); 23] = [
+const IDENTIFIED_BY: [(&str, &[&str]); 22] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
     ("access_keys", &["id"]),
-    ("behaviours", &["name"]),
     ("iam_users", &["name"]),
     ("iam_roles", &["vhost", "name"]),
     ("permissions", &["vhost", "user"]),

@@ -24,7 +24,7 @@ pub struct NodeEncryptionStatus {
     pub state: EncryptionState,
     /// Why the node is unreachable, or why its conversion fails.
     pub error: Option<String>,
-    /// Absent if the node is unreachable, or runs a release without encryption.
+    /// Absent if the node is unreachable.
     #[serde(flatten)]
     pub details: Option<EncryptionDetails>,
 }
@@ -33,10 +33,8 @@ pub struct NodeEncryptionStatus {
 pub struct EncryptionDetails {
     pub keys: Vec<DataKeyUsage>,
     /// The name of the recovery key that opens the node's data.
-    #[serde(default)]
     pub recovery_key: Option<String>,
     /// Whether the master key was tested for this response.
-    #[serde(default)]
     pub master_key_tested: bool,
     pub key_problems: KeyProblems,
     pub plain_files: u64,
@@ -49,7 +47,6 @@ pub struct EncryptionDetails {
 
 /// The encryption of a node in `/api/nodes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct EncryptionSummary {
     pub state: EncryptionState,
     pub remaining_bytes: u64,
@@ -90,7 +87,6 @@ pub struct KeyProblems {
     /// Why the next start would not find the master key that the data needs.
     pub missing_master_key: Option<String>,
     /// Why the key service was unavailable at the last test. The next start would wait for it.
-    #[serde(default)]
     pub key_service_error: Option<String>,
     /// The name of a new master key that does not wrap the data keys yet.
     pub unused_master_key: Option<String>,

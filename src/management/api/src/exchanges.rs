@@ -39,8 +39,8 @@ pub struct DeclareExchange {
     /// direct, fanout, topic, headers, or another type that /overview lists.
     #[serde(rename = "type", default = "direct")]
     pub kind: String,
-    /// It survives a restart. With the flag rabbitmq-semantics, the default for a new exchange is
-    /// false. Otherwise it is true.
+    /// It survives a restart. If omitted, an existing exchange stays as it is, and a new one is
+    /// not durable.
     #[serde(default, deserialize_with = "optional_flag")]
     pub durable: Option<bool>,
     /// Delete it when its last binding is removed.

@@ -125,13 +125,10 @@ pub struct FederationLink {
     /// Messages that it has dropped, because it had them already or they were in a loop.
     pub dropped: u64,
     /// Messages that it has moved to `federation.dead-letters`, because they cannot be stored here.
-    #[serde(default)]
     pub rejected: u64,
     /// Copies that it has dead-lettered or discarded, because their queue stayed full.
-    #[serde(default)]
     pub diverted: u64,
     /// Those of them that were discarded.
-    #[serde(default)]
     pub discarded: u64,
     /// When it last diverted one, in milliseconds since 1970, and from which queue.
     #[serde(skip)]

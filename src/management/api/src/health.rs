@@ -89,7 +89,6 @@ pub struct FindingList {
     /// The most severe first.
     pub findings: Vec<Finding>,
     /// The number of findings beyond the limit for each kind.
-    #[serde(default)]
     pub omitted: u64,
 }
 
@@ -103,7 +102,6 @@ pub struct Finding {
     pub advice: String,
     pub about: FindingSubject,
     /// Other objects whose pages show the finding.
-    #[serde(default)]
     pub related: Vec<FindingSubject>,
     /// In milliseconds since 1970.
     pub since: u64,

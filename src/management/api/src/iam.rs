@@ -16,7 +16,6 @@ pub struct IamUser {
     pub vhost: Option<String>,
     /// Policy documents by name.
     pub policies: Object,
-    // Absent if empty, because earlier releases refuse to import the field.
     #[serde(default, skip_serializing_if = "IamTags::is_empty")]
     pub tags: IamTags,
 }

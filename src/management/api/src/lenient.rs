@@ -1,4 +1,4 @@
-//! Deserializers for the several ways in which RabbitMQ's tools and earlier releases write a field.
+//! Deserializers for the several ways in which RabbitMQ and its tools write a field.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -41,11 +41,6 @@ pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
-}
-
-/// A string that the first release sent as null instead of empty.
-pub(crate) fn null_as_empty<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 /// The default of a flag that is on unless it is given.

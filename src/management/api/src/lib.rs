@@ -12,7 +12,6 @@ pub mod alerts;
 pub mod audit_log;
 pub mod aws;
 pub mod backup;
-pub mod behaviours;
 pub mod blocks;
 pub mod bridges;
 pub mod clock;
@@ -26,8 +25,6 @@ pub mod encryption;
 pub mod exchanges;
 pub mod federation;
 pub mod firehose;
-#[cfg(test)]
-mod first_release_tests;
 pub mod flow;
 pub mod frameworks;
 pub mod health;

@@ -242,10 +242,8 @@ pub enum LossyKind {
 pub struct StreamMessagePage {
     pub messages: Vec<StreamMessage>,
     /// The number of messages that were scanned.
-    #[serde(default)]
     pub looked_at: u64,
     /// The number of offsets from `next` to `until`, or to the end of the stream.
-    #[serde(default)]
     pub remaining: u64,
     /// The parameter `from` of the next page.
     pub next: Option<u64>,

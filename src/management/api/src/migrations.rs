@@ -130,18 +130,14 @@ pub struct MoveStatus {
     pub publishers: Option<Vec<OldClient>>,
     /// The first of the queues without a move whose messages wait here, while their consumers are
     /// at the old broker.
-    #[serde(default)]
     pub stranded: Vec<String>,
     /// What consumers at the old broker do not receive, or receive changed, which is the same for all
     /// moves from that broker into this virtual host; and what this move may change.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// How the definitions of its virtual host differ between the brokers; null if they do not, or
     /// if it has no management API.
-    #[serde(default)]
     pub drift: Option<Drift>,
     /// What the old broker has lost since the move began.
-    #[serde(default)]
     pub losses: Vec<String>,
     /// Why the old broker's management API could not be read.
     pub survey_error: Option<String>,
@@ -225,7 +221,6 @@ pub struct SwitchOff {
     /// Whether all its moves are rolled back, so that it is meant to stay.
     pub rolled_back: bool,
     /// Whether all its moves are finished.
-    #[serde(default)]
     pub finished: bool,
     pub answer: SwitchOffAnswer,
     /// What still depends on it.
@@ -233,7 +228,6 @@ pub struct SwitchOff {
     /// What could not be checked.
     pub unchecked: Vec<SwitchOffItem>,
     /// The virtual hosts whose definitions differ between the brokers.
-    #[serde(default)]
     pub drift: Vec<Drift>,
 }
 

@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::encryption::EncryptionSummary;
-use crate::lenient::present;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeDetails {
@@ -21,10 +20,8 @@ pub struct NodeDetails {
     pub rates_mode: String,
     pub rabbitmq_version: String,
     /// Always `0.0.0`.
-    #[serde(default)]
     pub erlang_version: String,
     /// Always `0.0.0`.
-    #[serde(default)]
     pub erlang_full_version: String,
     pub applications: Vec<NodeApplication>,
     /// Always empty.
@@ -60,18 +57,8 @@ pub struct NodeStats {
     /// Absent if the node does not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Null until the node has read its status; absent in releases without encryption.
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    pub encryption: Option<Option<EncryptionSummary>>,
-}
-
-impl NodeStats {
-    /// The node's encryption, if it is known. A release without encryption is plain.
-    #[must_use]
-    pub fn known_encryption(&self) -> Option<EncryptionSummary> {
-        let of_earlier_release = || self.version.is_some().then(EncryptionSummary::default);
-        self.encryption.clone().unwrap_or_else(of_earlier_release)
-    }
+    /// Null until the node has read its status, and if it does not respond.
+    pub encryption: Option<EncryptionSummary>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -84,10 +71,8 @@ pub struct NodeUsage {
     pub mem_used: Option<u64>,
     pub mem_calculation_strategy: String,
     pub disk_free: Option<u64>,
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    pub disk_total: Option<Option<u64>>,
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    pub cpu_seconds: Option<Option<f64>>,
+    pub disk_total: Option<u64>,
+    pub cpu_seconds: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_size: Option<u64>,
     /// Syncs of the log.
@@ -102,7 +87,6 @@ pub struct NodeUsage {
 pub struct NodeReplication {
     pub cluster_role: NodeClusterRole,
     /// Why the node should not lead, the worst first, such as `hanging disk`.
-    #[serde(default)]
     pub problems: Vec<String>,
     pub log_entries_behind: Option<u64>,
     pub last_heard_ms: Option<u64>,
@@ -183,28 +167,4 @@ pub struct FeatureFlag {
     pub state: &'static str,
     pub stability: &'static str,
     pub provided_by: &'static str,
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn stats_of_an_earlier_release_are_passed_on_unchanged() {
-        let mut sent = json!({
-            "uptime": 1, "os_pid": "2", "processors": 3, "run_queue": 4, "fd_total": 5,
-            "proc_total": 6, "mem_limit": 7, "mem_alarm": false, "disk_free_limit": 8,
-            "disk_free_alarm": true, "being_drained": false, "enabled_plugins": [], "fd_used": 9,
-            "sockets_used": 10, "sockets_total": 11, "proc_used": 12, "mem_used": 13,
-            "mem_calculation_strategy": "rss", "disk_free": null, "version": "0.1.0",
-        });
-        let stats = NodeStats::deserialize(&sent).expect("stats");
-        assert_eq!(json!(stats), sent);
-        assert_eq!(stats.known_encryption(), Some(EncryptionSummary::default()));
-        sent["encryption"] = json!(null);
-        let stats = NodeStats::deserialize(&sent).expect("stats");
-        assert_eq!((json!(stats), stats.known_encryption()), (sent, None));
-    }
 }

@@ -16,7 +16,6 @@ pub struct CurrentUser {
     pub name: String,
     pub tags: Vec<String>,
     /// False for a user of another login backend.
-    #[serde(default)]
     pub is_internal_user: bool,
 }
 
@@ -25,51 +24,32 @@ pub struct Overview {
     pub product_name: String,
     pub product_version: String,
     /// The RabbitMQ release that this API is compatible with.
-    #[serde(default)]
     pub rabbitmq_version: String,
-    #[serde(default)]
     pub management_version: String,
     /// Always `0.0.0`.
-    #[serde(default)]
     pub erlang_version: String,
     /// Always `0.0.0`.
-    #[serde(default)]
     pub erlang_full_version: String,
     /// The global parameter `cluster_tags`.
-    #[serde(default)]
     pub cluster_tags: Object,
     /// Always empty.
-    #[serde(default)]
     pub node_tags: Object,
-    #[serde(default)]
     pub default_queue_type: String,
-    #[serde(default)]
     pub is_op_policy_updating_enabled: bool,
-    #[serde(default)]
     pub cluster_name: String,
-    #[serde(default)]
     pub node: String,
     /// Whether a restore or promotion has paused bridges and outgoing deliveries.
-    #[serde(default)]
     pub paused_after_restore: bool,
     /// Whether `aws.test_mode` is enabled.
-    #[serde(default)]
     pub test_mode: bool,
-    #[serde(default)]
     pub rates_mode: String,
-    #[serde(default)]
     pub disable_stats: bool,
-    #[serde(default)]
     pub enable_queue_totals: bool,
-    #[serde(default)]
     pub statistics_db_event_queue: u64,
-    #[serde(default)]
     pub exchange_types: Vec<ExchangeTypeInfo>,
     pub object_totals: ObjectTotals,
     pub queue_totals: QueueLengths,
-    #[serde(default)]
     pub stream_totals: StoredStreamTotals,
-    #[serde(default)]
     pub churn_rates: ChurnRates,
     pub message_stats: MessageTotals,
     /// Requires the tag `monitoring`.
@@ -82,7 +62,6 @@ pub struct Overview {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectTotals {
-    #[serde(default)]
     pub channels: u64,
     pub connections: usize,
     pub consumers: usize,
@@ -101,25 +80,18 @@ pub struct StoredStreamTotals {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChurnRates {
     pub connection_created: u64,
-    #[serde(default)]
     pub connection_created_details: RateDetails,
     pub connection_closed: u64,
-    #[serde(default)]
     pub connection_closed_details: RateDetails,
     pub channel_created: u64,
-    #[serde(default)]
     pub channel_created_details: RateDetails,
     pub channel_closed: u64,
-    #[serde(default)]
     pub channel_closed_details: RateDetails,
     pub queue_declared: u64,
-    #[serde(default)]
     pub queue_declared_details: RateDetails,
     pub queue_created: u64,
-    #[serde(default)]
     pub queue_created_details: RateDetails,
     pub queue_deleted: u64,
-    #[serde(default)]
     pub queue_deleted_details: RateDetails,
 }
 
@@ -130,17 +102,11 @@ pub struct MessageTotals {
     pub drop_unroutable: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drop_unroutable_details: Option<RateDetails>,
-    #[serde(default)]
     pub return_unroutable: u64,
-    #[serde(default)]
     pub return_unroutable_details: RateDetails,
-    #[serde(default)]
     pub confirm: u64,
-    #[serde(default)]
     pub confirm_details: RateDetails,
-    #[serde(default)]
     pub get_empty: u64,
-    #[serde(default)]
     pub get_empty_details: RateDetails,
 }
 

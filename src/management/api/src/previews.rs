@@ -104,13 +104,36 @@ pub struct ImportPreview {
     pub left_out: Vec<LeftOut>,
     /// Fields that the import would ignore.
     pub unknown_fields: Vec<LeftOut>,
-    /// The enabled behaviour flags that it would disable.
-    pub disabled_behaviours: Vec<String>,
+    /// The objects of an earlier release's document that it would convert, or that have another
+    /// effect now.
+    #[serde(default)]
+    pub conversions: Vec<ImportConversion>,
     /// The users whose password it would remove.
     pub removed_passwords: Vec<String>,
     /// Whether it would leave no local administrator with a password.
     pub removes_last_administrator: bool,
     pub effects: PolicyEffects,
+}
+
+/// What an import does with an object of an earlier release.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImportConversion {
+    pub action: ConversionAction,
+    /// Its kind and name, such as `policy 'retries' in vhost '/'`.
+    pub object: String,
+    /// What changes and why, and what to do about it.
+    pub detail: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConversionAction {
+    /// It is converted, and waits until an operator resumes it.
+    Pause,
+    /// It is converted, or another object is created for it, so that it keeps working.
+    Convert,
+    /// It is imported as it is, but has another effect now.
+    Review,
 }
 
 /// An object that is not the same in the document and in the broker.

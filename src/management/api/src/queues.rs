@@ -23,24 +23,20 @@ pub struct Queue {
     pub durable: bool,
     pub exclusive: bool,
     pub auto_delete: bool,
-    #[serde(default)]
     pub fifo: bool,
     pub arguments: Object,
     pub state: String,
-    #[serde(default)]
     pub node: String,
     /// The purpose of a queue that a protocol or service uses internally, such as `mqtt-session`.
     pub internal: Option<String>,
     pub policy: Option<String>,
     pub operator_policy: Option<String>,
-    #[serde(default)]
     pub effective_policy_definition: Object,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_limit: Option<DeliveryLimit>,
     pub dead_letter_exchange: Option<String>,
     pub dead_letter_queue: Option<String>,
     /// Whether it receives dead letters.
-    #[serde(default)]
     pub dead_letter_target: bool,
     pub consumers: u32,
     #[serde(flatten)]
@@ -78,11 +74,8 @@ pub struct Queue {
 /// are known only while it has all of the messages or none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QueueStorage {
-    #[serde(default)]
     pub message_bytes: u64,
-    #[serde(default)]
     pub message_bytes_unacknowledged: u64,
-    #[serde(default)]
     pub messages_persistent: u64,
     /// Absent for streams.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,9 +105,7 @@ pub struct QueueDetails {
     #[serde(flatten)]
     pub queue: Queue,
     /// The first 100 queues whose dead letters it receives.
-    #[serde(default)]
     pub dead_letter_sources: Vec<String>,
-    #[serde(default)]
     pub dead_letter_source_count: usize,
     /// Absent for exclusive queues.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -141,7 +132,6 @@ pub struct QueueDetails {
     pub owner_pid_details: Option<QueueOwner>,
     pub exclusive_consumer_tag: Option<String>,
     pub single_active_consumer_tag: Option<String>,
-    #[serde(default)]
     pub consumer_details: Vec<Consumer>,
 }
 
@@ -155,8 +145,8 @@ pub struct QueueOwner {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({ "durable": true, "arguments": { "x-max-length": 1000 } }))]
 pub struct DeclareQueue {
-    /// It survives a restart. With the flag rabbitmq-semantics, the default for a new classic queue
-    /// without SQS settings is false. Otherwise it is true.
+    /// It survives a restart. If omitted, an existing queue stays as it is, a new classic queue
+    /// without SQS settings is not durable, and any other queue is.
     #[serde(default, deserialize_with = "optional_flag")]
     pub durable: Option<bool>,
     /// Delete it when its last consumer leaves.

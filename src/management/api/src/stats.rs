@@ -37,13 +37,10 @@ pub struct RateSample {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QueueLengths {
     pub messages: u64,
-    #[serde(default)]
     pub messages_details: RateDetails,
     pub messages_ready: u64,
-    #[serde(default)]
     pub messages_ready_details: RateDetails,
     pub messages_unacknowledged: u64,
-    #[serde(default)]
     pub messages_unacknowledged_details: RateDetails,
 }
 

@@ -14,22 +14,17 @@ pub struct Vhost {
     #[serde(flatten)]
     pub definition: VhostDefinition,
     pub messages: u64,
-    #[serde(default)]
     pub messages_details: RateDetails,
     pub messages_ready: u64,
-    #[serde(default)]
     pub messages_ready_details: RateDetails,
     /// Without the messages of streams.
-    #[serde(default)]
     pub messages_ready_in_queues: u64,
     pub messages_unacknowledged: u64,
-    #[serde(default)]
     pub messages_unacknowledged_details: RateDetails,
     /// The sums over its queues, so a message counts as published once for each queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
     /// `running`, for each node.
-    #[serde(default)]
     pub cluster_state: BTreeMap<String, String>,
     /// Always false.
     pub tracing: bool,
@@ -38,15 +33,10 @@ pub struct Vhost {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct VhostDefinition {
     pub name: String,
-    #[serde(default)]
     pub description: String,
-    #[serde(default)]
     pub tags: Vec<String>,
-    #[serde(default)]
     pub default_queue_type: String,
-    #[serde(default)]
     pub protected_from_deletion: bool,
-    #[serde(default)]
     pub metadata: VhostMetadata,
 }
 

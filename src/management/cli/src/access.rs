@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
-use isthmus_api::overview::Overview;
 use isthmus_api::users::{Permission, SetPermission};
 
 use super::table::table;
@@ -86,11 +85,6 @@ pub(super) fn permission(vhost: &str, user: &str) -> String {
     format!("/api/permissions/{}/{}", segment(vhost), segment(user))
 }
 
-fn supports_filters(version: &str) -> bool {
-    let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-    (numbers.next(), numbers.next()) >= (Some(0), Some(5))
-}
-
 /// Stores `body`, with its lists replaced by those that `filters` has.
 fn set_permission(
     broker: &Broker,
@@ -105,24 +99,11 @@ fn set_permission(
             *list = given.iter().filter(|filter| !filter.is_empty()).cloned().collect();
         }
     }
-    if body.publish.is_empty() && body.subscribe.is_empty() {
-        return broker.put(path, &body);
+    if !body.publish.is_empty() || !body.subscribe.is_empty() {
+        // RabbitMQ would ignore the filters, and replace the permissions with the rest.
+        broker.require_isthmus()?;
     }
-    // Older brokers would ignore the filters, and replace the permissions with the rest.
-    let Overview { product_name, product_version, .. } =
-        broker.get::<Overview>("/api/overview")?.body;
-    if product_name != "Isthmus" || !supports_filters(&product_version) {
-        return Err(ManageError::EarlierRelease("store --publish and --subscribe"));
-    }
-    broker.put(path, &body)?;
-    // An older node may have become the leader in between.
-    let stored = broker.get::<Permission>(path)?.body;
-    if stored.publish.is_empty() && stored.subscribe.is_empty() {
-        let text = "the permissions were replaced without --publish and --subscribe, which need \
-                    Isthmus 0.5, so the user may have lost access; restore it with --write and --read";
-        return Err(ManageError::Usage(text.to_owned()));
-    }
-    Ok(())
+    broker.put(path, &body)
 }
 
 pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(), ManageError> {
@@ -188,12 +169,6 @@ pub(super) fn failed(path: &Path, what: &io::Error) -> ManageError {
 mod tests {
     use super::*;
     use crate::objects::list_path;
-
-    #[test]
-    fn filters_need_release_0_5() {
-        assert!(["0.5.0-dev", "0.10.1", "1.0.0"].into_iter().all(supports_filters));
-        assert!(!["0.4.0", "0.1.9", ""].into_iter().any(supports_filters));
-    }
 
     #[test]
     fn paths_name_any_object() {

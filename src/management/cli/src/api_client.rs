@@ -206,8 +206,14 @@ pub struct TlsFiles<'a> {
 pub struct ApiClient {
     client: BlockingClient,
     base: String,
-    authorization: String,
-    local_secret: Option<String>,
+    login: Login,
+}
+
+enum Login {
+    /// The value of the `Authorization` header.
+    Basic(String),
+    /// The secret of the local credential.
+    Local(String),
 }
 
 impl ApiClient {
@@ -226,24 +232,20 @@ impl ApiClient {
         Ok(ApiClient {
             client: http_client(url, files)?,
             base: url.trim_end_matches('/').to_owned(),
-            authorization: format!("Basic {credentials}"),
-            local_secret: None,
+            login: Login::Basic(format!("Basic {credentials}")),
         })
     }
 
-    /// The API of the node on this machine. The login applies while its cluster has older nodes.
-    pub(crate) fn local(
-        credential: LocalCredential,
-        user: &str,
-        password: &str,
-    ) -> Result<ApiClient, ApiError> {
-        let api = ApiClient::new(&credential.base(), TlsFiles::default(), user, password)?;
-        Ok(ApiClient { local_secret: Some(credential.secret), ..api })
+    /// The API of the node on this machine.
+    pub(crate) fn local(credential: LocalCredential) -> Result<ApiClient, ApiError> {
+        let base = credential.base();
+        let client = http_client(&base, TlsFiles::default())?;
+        Ok(ApiClient { client, base, login: Login::Local(credential.secret) })
     }
 
     /// Whether requests have the local credential.
     pub(crate) fn is_local(&self) -> bool {
-        self.local_secret.is_some()
+        matches!(self.login, Login::Local(_))
     }
 
     /// Asks for `path`, which begins with a slash; `what` is said if the broker refuses. The answer
@@ -349,12 +351,14 @@ impl ApiClient {
         path: &str,
         body: Option<Vec<u8>>,
     ) -> Result<Request<Bytes>, isthmus_outbound::Error> {
-        let local = self.local_secret.iter();
-        local
-            .fold(Request::builder(), |request, it| request.header(LocalCredential::HEADER, it))
+        let (header, value) = match &self.login {
+            Login::Basic(value) => ("authorization", value),
+            Login::Local(secret) => (LocalCredential::HEADER, secret),
+        };
+        Request::builder()
+            .header(header, value)
             .method(method)
             .uri(self.url(path))
-            .header("authorization", &self.authorization)
             .header("content-type", "application/json")
             .body(body.unwrap_or_default().into())
             .map_err(|error| isthmus_outbound::Error::Invalid(error.to_string()))

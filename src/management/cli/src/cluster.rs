@@ -460,18 +460,18 @@ mod tests {
         let held_back = |in_use, format_waits_for| {
             format_held_back(&ClusterView {
                 format: Some(in_use),
-                newest_format: Some(3),
+                newest_format: Some(7),
                 format_waits_for,
                 members: vec![member(1, None, None), member(2, None, None)],
                 ..ClusterView::default()
             })
         };
-        let text = held_back(2, vec![2]).expect("a line");
-        assert!(text.starts_with("data format 2; format 3 is enabled once"), "{text}");
+        let text = held_back(6, vec![2]).expect("a line");
+        assert!(text.starts_with("data format 6; format 7 is enabled once"), "{text}");
         assert!(text.ends_with("leader: node 2"), "{text}");
-        let text = held_back(2, vec![]).expect("a line");
-        assert_eq!(text, "data format 2; upgrading to format 3 shortly");
-        assert_eq!(held_back(3, vec![]), None);
+        let text = held_back(6, vec![]).expect("a line");
+        assert_eq!(text, "data format 6; upgrading to format 7 shortly");
+        assert_eq!(held_back(7, vec![]), None);
     }
 
     #[test]

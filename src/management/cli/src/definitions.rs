@@ -5,11 +5,12 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use isthmus_api::behaviours::BehaviourFlag;
 use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut, LeftOutCode};
 use isthmus_api::field;
 use isthmus_api::policies::Parameter;
-use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview};
+use isthmus_api::previews::{
+    ConversionAction, Difference, DifferenceKind, ImportConversion, ImportPreview,
+};
 use isthmus_definitions::{Document, paused_kind};
 use serde::de::IgnoredAny;
 
@@ -82,6 +83,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
             let text =
                 if lines.is_empty() { "no differences".to_owned() } else { lines.join("\n") };
             broker.show(&preview, &text);
+            preview.conversions.iter().for_each(|one| complain(&converted(one)));
             preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
             if has_unchecked {
                 complain(&UNCHECKED_PASSWORDS);
@@ -142,6 +144,15 @@ fn ignored(field: &LeftOut) -> String {
     printable(&format!("warning: {}: {}", field.described(), field.reason))
 }
 
+fn converted(ImportConversion { action, object, detail }: &ImportConversion) -> String {
+    let label = match action {
+        ConversionAction::Pause => "converted and paused",
+        ConversionAction::Convert => "converted",
+        ConversionAction::Review => "to review",
+    };
+    printable(&format!("{label}: {object}: {detail}"))
+}
+
 fn is_incomplete(preview: &ImportPreview) -> bool {
     preview.left_out.iter().any(|one| paused_kind(one).is_none())
         || preview.differences.iter().any(|it| it.kind == DifferenceKind::Conflict)
@@ -167,12 +178,8 @@ fn summarize(preview: &ImportPreview) -> Summary {
         Some(_) => format!("{}: {}", one.described(), one.reason),
         None => format!("left out: {}: {}; {}", one.described(), one.reason, one.action),
     });
-    let disabling = preview.disabled_behaviours.iter();
-    let disabling =
-        Vec::from_iter(disabling.map(|name| format!("disable the behaviour flag {name}")));
-    let flags = disabling.iter().map(|text| format!("the import would {text}"));
-    summary.details.splice(..0, imported.map(describe).chain(left_out).chain(flags));
-    summary.harms.extend(disabling);
+    summary.details.splice(..0, imported.map(describe).chain(left_out));
+    summary.lines.extend(preview.conversions.iter().map(converted));
     let removed = &preview.removed_passwords;
     if !removed.is_empty() {
         let users = counted(removed.len() as u64, "user");
@@ -213,9 +220,6 @@ pub(super) fn import(
     vhost: Option<&str>,
     content: Vec<u8>,
 ) -> Result<usize, ManageError> {
-    if vhost.is_none() {
-        warn_about_flags(broker, &content);
-    }
     let path = list_path("/api/definitions", vhost);
     let response = broker.api.send("import", "POST", &path, Some(content))?;
     let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
@@ -229,22 +233,15 @@ pub(super) fn import(
     Ok(left_out.len())
 }
 
-/// Warns about each enabled behaviour flag that importing `content` disables. The import's response
-/// cannot list them, because clients rely on 204 for a complete import.
-fn warn_about_flags(broker: &Broker, content: &[u8]) {
-    let disabled = Document::parse(content).unwrap_or_default().disabled_behaviours();
-    if disabled.is_empty() {
-        return;
-    }
-    // Earlier releases have no flags. Other errors are reported by the import.
-    let Ok(flags) = broker.get::<Vec<BehaviourFlag>>("/api/behaviours") else { return };
-    for name in disabled.iter().map(|flag| flag.name()) {
-        if flags.iter().any(|flag| flag.enabled && flag.name == name) {
-            complain(&format_args!(
-                "warning: the import disables the behaviour flag {name}; to enable it again, run \
-                 `isthmus behaviours enable {name}`"
-            ));
-        }
+/// Prints what an import of `content` converts. The import's response cannot list that, because
+/// clients rely on 204 for a complete import.
+pub(super) fn report_conversions(broker: &Broker, content: &[u8]) {
+    // A preview compares all definitions, so it is requested only for a file that needs it. The
+    // import reports errors.
+    if Document::parse(content).is_ok_and(|document| !document.conversions().is_empty())
+        && let Ok(preview) = preview(broker, None, content.to_vec())
+    {
+        preview.conversions.iter().for_each(|one| complain(&converted(one)));
     }
 }
 

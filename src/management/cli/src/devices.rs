@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use isthmus_api::blocks::{BlockResult, SetBlock};
-use isthmus_api::overview::Overview;
-use isthmus_api::policies::{GlobalParameter, SetParameter};
+use isthmus_api::blocks::{Block, BlockResult, BlockedBy, SetBlock};
 use isthmus_api::sessions::SetSessionOwner;
-use isthmus_model::block::{BlockExpiry, BlockKind, BlockTarget};
-use isthmus_model::{SettingKey, SettingKind, Table, json, now_ms};
+use isthmus_model::block::{BlockKind, BlockTarget};
 
 use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::{ApiError, segment};
@@ -85,40 +82,30 @@ impl Clients {
     }
 }
 
-/// Blocks are read and removed as parameters, which also works with 0.4.0.
-const PARAMETERS: &str = "/api/global-parameters";
+const BLOCKS: &str = "/api/blocks";
 
-/// The version that all releases before 0.4.0 report. They store a block, but ignore it.
-const VERSION_WITHOUT_BLOCKS: &str = "0.1.0";
-
-fn parameter_path(target: &BlockTarget) -> String {
-    format!("{PARAMETERS}/{}", segment(&target.key().name))
+fn path(target: &BlockTarget) -> String {
+    format!("{BLOCKS}/{}/{}", words(target.kind).0, segment(&target.name))
 }
 
-/// A kind's name in the API, the arguments that select it, and its noun.
-fn words(kind: BlockKind) -> (&'static str, &'static str, &'static str) {
+/// A kind's name in the API, and its noun.
+fn words(kind: BlockKind) -> (&'static str, &'static str) {
     match kind {
-        BlockKind::Certificate => ("certificate", "", "device"),
-        BlockKind::ClientId => ("client_id", "--client-id ", "client ID"),
-        BlockKind::User => ("user", "--username ", "user"),
-        BlockKind::Address => ("address", "--ip ", "address"),
+        BlockKind::Certificate => ("certificate", "device"),
+        BlockKind::ClientId => ("client_id", "client ID"),
+        BlockKind::User => ("user", "user"),
+        BlockKind::Address => ("address", "address"),
     }
 }
 
 pub(super) fn run(broker: &Broker, args: &DevicesArgs) -> Result<(), ManageError> {
-    let command = args.command.as_ref().unwrap_or(&DevicesCommand::List);
-    if matches!(command, DevicesCommand::List | DevicesCommand::Block { .. })
-        && broker.get::<Overview>("/api/overview")?.product_version == VERSION_WITHOUT_BLOCKS
-    {
-        return Err(ManageError::EarlierRelease("block devices"));
-    }
-    match command {
+    match args.command.as_ref().unwrap_or(&DevicesCommand::List) {
         DevicesCommand::List => list(broker),
         DevicesCommand::Block { clients, duration } => block(broker, &clients.target()?, *duration),
         DevicesCommand::Unblock { clients } => {
             let target = clients.target()?;
-            let (noun, name) = (words(target.kind).2, &target.name);
-            broker.delete(&parameter_path(&target)).map_err(|error| match error {
+            let (noun, name) = (words(target.kind).1, &target.name);
+            broker.delete(&path(&target)).map_err(|error| match error {
                 ManageError::Api(ApiError::Refused { status: 404, .. }) => ManageError::Usage(
                     format!("{noun} '{name}' is not blocked; see `isthmus devices list`"),
                 ),
@@ -137,22 +124,10 @@ pub(super) fn run(broker: &Broker, args: &DevicesArgs) -> Result<(), ManageError
 }
 
 fn block(broker: &Broker, target: &BlockTarget, time: Option<Duration>) -> Result<(), ManageError> {
-    let ((kind, _, noun), name) = (words(target.kind), &target.name);
+    let (noun, name) = (words(target.kind).1, &target.name);
     let is_certificate = target.kind == BlockKind::Certificate;
     let duration_ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    let path = format!("/api/blocks/{kind}/{}", segment(name));
-    let result = match broker.put_for::<BlockResult>(&path, &SetBlock { duration_ms }) {
-        Err(ManageError::Api(ApiError::Refused { status: 404 | 405, .. })) => {
-            if !is_certificate || time.is_some() {
-                return Err(ManageError::EarlierRelease("store this kind of block"));
-            }
-            broker.put(&parameter_path(target), &SetParameter { value: true.into() })?;
-            say(&format!("device {name} blocked"));
-            complain(&"warning: this applies only to clients with a certificate of that name");
-            return Ok(());
-        }
-        result => result?,
-    };
+    let result = broker.put_for::<BlockResult>(&path(target), &SetBlock { duration_ms })?;
     let BlockResult { block, connections_closed, connections, warning } = &result.body;
     if let Some(warning) = warning {
         if is_certificate && *connections_closed == 0 {
@@ -188,18 +163,21 @@ fn expires(at_ms: Option<u64>) -> String {
 
 /// Prints each block as the arguments of `unblock`.
 fn list(broker: &Broker) -> Result<(), ManageError> {
-    let all = broker.get::<Vec<GlobalParameter>>(PARAMETERS)?;
-    let blocks = all.iter().filter_map(|it| {
-        let target = BlockTarget::of(&SettingKey::global(SettingKind::GlobalParameter, &it.name))?;
-        let stored = Table(vec![("value".to_owned(), json::value(it.value.clone()))]);
-        let expiry = Some(BlockExpiry::of(&stored)).filter(|expiry| expiry.is_active(now_ms()))?;
-        Some((format!("{}{}", words(target.kind).1, target.name), expiry))
+    let all = broker.get::<Vec<Block>>(BLOCKS)?;
+    let blocks = all.iter().map(|Block { kind, name, expires_at }| {
+        let option = match kind {
+            BlockedBy::Certificate => "",
+            BlockedBy::ClientId => "--client-id ",
+            BlockedBy::User => "--username ",
+            BlockedBy::Address => "--ip ",
+        };
+        (format!("{option}{name}"), *expires_at)
     });
     if broker.json {
         say(&serde_json::Value::from_iter(blocks.map(|(arguments, _)| arguments)).to_string());
     } else {
-        for (arguments, expiry) in blocks {
-            say(&format!("{}{}", printable(&arguments), expires(expiry.0)));
+        for (arguments, expires_at) in blocks {
+            say(&format!("{}{}", printable(&arguments), expires(expires_at)));
         }
     }
     Ok(())

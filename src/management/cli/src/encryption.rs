@@ -112,10 +112,6 @@ pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
     let path = "/api/encryption/check";
     let report = match broker.api.answer("GET", path, None)? {
         (200, response) => Reply::<EncryptionReport>::decode(path, response)?.body,
-        (404, _) => {
-            complain(&"the master keys were not tested: the leader runs an earlier release");
-            return Ok(false);
-        }
         (code, response) => {
             return Err(refused("key test", code, &response).with_hint("POST", path).into());
         }
@@ -127,7 +123,7 @@ pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
             complain(&format_args!("{name}: the master key does not work: {}", cell(error)));
             all_work = false;
         } else if !details.is_some_and(|it| it.master_key_tested) {
-            let why = if details.is_some() { "runs an earlier release" } else { "is unreachable" };
+            let why = if details.is_some() { "has no data key" } else { "is unreachable" };
             complain(&format_args!("{name}: the master key was not tested: the node {why}"));
             all_work = false;
         }
@@ -138,7 +134,7 @@ pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
 /// Whether a running node may have a master key.
 pub(super) fn may_be_encrypted(nodes: &[NodeDetails]) -> bool {
     let mut states =
-        nodes.iter().filter(|node| node.running).map(|node| node.stats.known_encryption());
+        nodes.iter().filter(|node| node.running).map(|node| node.stats.encryption.as_ref());
     states.any(|summary| summary.is_none_or(|summary| summary.state != EncryptionState::Plain))
 }
 
@@ -266,7 +262,7 @@ fn progress(state: EncryptionState, percent_done: u64, remaining_bytes: u64) -> 
 /// The line of `isthmus status`.
 pub(super) fn summary(nodes: &[NodeDetails]) -> Option<String> {
     let state_of = |node: &NodeDetails| {
-        let summary = node.stats.known_encryption()?;
+        let summary = node.stats.encryption.as_ref()?;
         Some(progress(summary.state, summary.percent_done, summary.remaining_bytes))
     };
     let known: Vec<_> =

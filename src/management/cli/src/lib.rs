@@ -8,7 +8,6 @@ pub mod api_client;
 mod audit_log;
 mod backup;
 mod backup_schedule;
-mod behaviours;
 mod bridges;
 mod clock;
 pub mod cluster;
@@ -61,6 +60,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use isthmus_api::field;
+use isthmus_api::overview::Overview;
 use isthmus_migrate::Plan;
 use isthmus_outbound::Network;
 use serde::Serialize;
@@ -204,8 +205,6 @@ pub enum ManageCommand {
     AlertTopic(alerts::AlertTopicArgs),
     /// Resume the bridges, queries and outgoing deliveries that a restore has paused
     ResumeOutgoing(Target),
-    /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
-    Behaviours(behaviours::BehavioursArgs),
     /// Compare the nodes' clocks and log time, or correct log time
     Clock(clock::ClockArgs),
     /// Save the URLs and connection options of brokers
@@ -261,11 +260,6 @@ pub enum ManageError {
     /// An `update` of this noun has no options.
     #[error("nothing to change; `isthmus {0} update --help` lists the options")]
     NoChange(&'static str),
-    /// The broker would ignore the request.
-    #[error(
-        "the broker or its leader runs an earlier release, which cannot {0}: upgrade all nodes first"
-    )]
-    EarlierRelease(&'static str),
     /// A key was not rotated on some or all nodes.
     #[error("the rotation failed: {0}")]
     Rotation(String),
@@ -343,7 +337,6 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::AlertTopic(args) => alerts::run(&to(&args.target)?, args),
         ManageCommand::Trash(args) => trash::run(&to(&args.target)?, args),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
-        ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
         ManageCommand::Clock(args) => clock::run(&to(&args.target)?, args),
         ManageCommand::Contexts(args) => contexts::run(args),
         ManageCommand::AuditLog(args) => audit_log::run(&to(&args.target)?, args),
@@ -391,7 +384,7 @@ impl Broker {
         let shown =
             url.clone().or_else(|| local.as_ref().map(LocalCredential::base)).unwrap_or_default();
         let api = match (local, url) {
-            (Some(local), _) => ApiClient::local(local, user, password)?,
+            (Some(local), _) => ApiClient::local(local)?,
             (None, Some(url)) => ApiClient::new(&url, target.address.tls_files(), user, password)?,
             (None, None) => return Err(ManageError::NoUrl),
         };
@@ -400,6 +393,22 @@ impl Broker {
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Reply<T>, ManageError> {
         Ok(Reply::decode(path, self.api.ask("request", "GET", path, None)?)?)
+    }
+
+    /// RabbitMQ has the same port, default user and import.
+    fn require_isthmus(&self) -> Result<(), ManageError> {
+        let problem = match self.get::<IgnoredAny>("/api/overview") {
+            Ok(reply) if reply.json[field!(Overview, product_name)] == "Isthmus" => return Ok(()),
+            Ok(_) => "is not Isthmus".to_owned(),
+            // RabbitMQ 4 responds like this for a few seconds after its start.
+            Err(ManageError::Api(ApiError::Refused { status: 500, reason, .. })) => {
+                format!("is not Isthmus, or has failed (500 for /api/overview: {reason})")
+            }
+            Err(error) => return Err(error),
+        };
+        let text =
+            format!("the broker at this address {problem}; give Isthmus's address with --url");
+        Err(ManageError::Usage(text))
     }
 
     fn get_rows<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<Reply<T>>, ManageError> {

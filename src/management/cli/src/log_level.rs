@@ -7,7 +7,7 @@ use isthmus_api::diagnostics::{NodeLogLevel, SetLogLevel};
 use serde_json::json;
 
 use super::{Broker, ManageError, Target};
-use crate::api_client::{ApiError, Reply, segment};
+use crate::api_client::{Reply, segment};
 use crate::streams::time_text;
 use crate::table::table;
 
@@ -50,12 +50,8 @@ pub(super) fn run(broker: &Broker, args: &LogLevelArgs) -> Result<(), ManageErro
             ("PUT", Some(json!(SetLogLevel { level: level.clone(), duration_seconds })))
         }
     };
-    let nodes = match broker.api.ask("request", method, &path, body.as_ref()) {
-        Err(ApiError::Refused { status: 404, .. }) => {
-            return Err(ManageError::EarlierRelease("change the log level at run time"));
-        }
-        response => Reply::<Vec<NodeLogLevel>>::decode(&path, response?)?,
-    };
+    let response = broker.api.ask("request", method, &path, body.as_ref())?;
+    let nodes = Reply::<Vec<NodeLogLevel>>::decode(&path, response)?;
     let text = table!(nodes, |node| {
         "node" => node.name,
         "level" => node.log.as_ref().map(|log| &log.level),

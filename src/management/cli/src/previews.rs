@@ -96,8 +96,8 @@ impl Review {
     ) -> Result<bool, ManageError> {
         let preview = match preview {
             Err(error) if self.dry_run => return Err(error),
-            // An earlier release has no previews, and the change itself reports a missing vhost.
-            Err(ManageError::Api(ApiError::Refused { status: 404 | 405, .. })) => return Ok(true),
+            // The change itself reports a missing vhost.
+            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => return Ok(true),
             other => other?,
         };
         let Summary { mut details, mut lines, harms } = summarize(&preview);

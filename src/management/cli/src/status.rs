@@ -97,7 +97,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     if is_serving && !args.check.is_some_and(fails) { Ok(()) } else { Err(ManageError::Unwell) }
 }
 
-/// `None` if the request fails: it may need a tag or a release that the overview does not.
+/// `None` if the request fails: it may need a tag that the overview does not.
 fn get_optional<T: DeserializeOwned>(
     broker: &Broker,
     path: &str,

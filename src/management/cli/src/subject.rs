@@ -9,7 +9,6 @@ use crate::table::printable;
 #[rustfmt::skip]
 const OBJECTS: &[(&str, &str, &str)] = &[
     ("access-keys/{a}", "access key {a}", "access-keys list"),
-    ("behaviours/{a}", "behaviour flag {a}", "behaviours list"),
     ("bindings/{v}/e/{a}/e/{b}", "exchange {a} or {b}", "exchanges list"),
     ("bindings/{v}/e/{a}/q/{b}", "exchange {a} or queue {b}", "queues list"),
     ("bridges/{v}/{a}", "bridge {a}", "bridges list"),

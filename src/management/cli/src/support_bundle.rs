@@ -71,7 +71,6 @@ fn collect(
             let response = serde_json::from_slice(&body).unwrap_or_default();
             return Err(refused("request", status, &response).with_hint("GET", &path).into());
         }
-        Ok((404, _)) => "the broker's release has no support bundles".to_owned(),
         Ok((status, body)) => match serde_json::from_slice(&body) {
             Ok(bundle) => return Ok(bundle),
             Err(_) => format!("unexpected response with HTTP status {status}"),

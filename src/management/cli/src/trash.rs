@@ -167,7 +167,7 @@ pub(crate) struct Permanent {
 /// Whether a purge or a deletion can be undone.
 pub(crate) enum Undo {
     Unwanted,
-    /// The broker is older, or does not say.
+    /// The preview has failed.
     Unknown,
     Previewed(TrashPreview),
 }

@@ -211,8 +211,6 @@ fn set_password(
     if password.is_empty() {
         return Err(ManageError::Usage("the new password is empty".to_owned()));
     }
-    // Earlier releases remove tags that are omitted. They may have changed during the prompt.
-    let tags = tags.or(Some(existing(broker, name)?.tags));
     broker.put(&path(name), &PutUser { password: Some(password), tags, ..PutUser::default() })
 }
 
@@ -242,9 +240,8 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     if has_no_password || tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
         args.confirmation.before_removing(broker, before.iter().flatten())?;
     }
-    for (name, before) in names.iter().zip(&before) {
-        let tags = tags.as_ref().or(before.as_ref().map(|user| &user.tags));
-        body.tags = Some(tags.cloned().unwrap_or_default());
+    body.tags = tags;
+    for name in &names {
         broker.put(&args.path(name), &body)?;
         grant_full_access(broker, args, name)?;
     }
@@ -270,8 +267,8 @@ impl Confirmation {
     /// Lists what stops without the user `name`, and asks for confirmation on a terminal.
     fn before_stopping(&self, broker: &Broker, name: &str) -> Result<(), ManageError> {
         let owned: Vec<OwnedObject> = match broker.get(&format!("{}/owned", path(name))) {
-            // The user is unknown, or the broker is of an earlier release.
-            Err(ManageError::Api(ApiError::Refused { status: 404 | 405, .. })) => Vec::new(),
+            // The deletion reports an unknown user.
+            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Vec::new(),
             found => found?.body,
         };
         if owned.is_empty() {

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_api::definitions::{identity, sections};
-use isthmus_api::previews::{Difference, DifferenceKind, ImportPreview, ValueChange};
+use isthmus_api::previews::{
+    ConversionAction, Difference, DifferenceKind, ImportConversion, ImportPreview, ValueChange,
+};
 use isthmus_auth::PasswordHash;
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
 use crate::lockouts::Lockouts;
 use crate::preview::accepted_policy;
-use crate::{Definitions, Document, Error, Plan, RESERVED_PREFIX, unsupported};
+use crate::{Action, Definitions, Document, Error, Notice, Plan, RESERVED_PREFIX, unsupported};
 
 /// The sections whose values cannot contain a secret.
 const SHOWN: [&str; 7] =
@@ -163,6 +165,15 @@ impl Document {
     }
 }
 
+fn shown_conversion(Notice { action, object, detail }: Notice) -> ImportConversion {
+    let action = match action {
+        Action::Pause => ConversionAction::Pause,
+        Action::Convert => ConversionAction::Convert,
+        Action::Review => ConversionAction::Review,
+    };
+    ImportConversion { action, object, detail }
+}
+
 impl Definitions {
     /// What importing `document` would do, into `vhost` if that is given. It changes nothing.
     ///
@@ -185,7 +196,8 @@ impl Definitions {
                 (differences, document.unknown_fields(), document)
             });
             let (differences, unknown_fields, document) = comparing.await?;
-            let Plan { settings, mut left_out, guard, .. } = self.plan(document, vhost).await?;
+            let Plan { settings, mut left_out, conversions, guard, .. } =
+                self.plan(document, vhost).await?;
             let (_, stored) = self.snapshot().await?;
             drop(guard);
             let checking = blocking(move || {
@@ -199,7 +211,7 @@ impl Definitions {
                 differences,
                 left_out,
                 unknown_fields,
-                disabled_behaviours: Vec::new(),
+                conversions: conversions.into_iter().map(shown_conversion).collect(),
                 removed_passwords: lockouts.removed_passwords,
                 removes_last_administrator: lockouts.removes_last_administrator,
                 effects: self.policy_effects(policies).await?,

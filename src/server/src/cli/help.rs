@@ -22,7 +22,7 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
         "vhosts users permissions topic-permissions limits access-keys iam devices certs keys encryption",
     ),
     ("Other brokers", "bridges federation mesh migrate"),
-    ("Cluster", "cluster cluster-name clock behaviours"),
+    ("Cluster", "cluster cluster-name clock"),
     (
         "Configuration and data",
         "check definitions backup backup-schedule resume-outgoing storage upgrade",

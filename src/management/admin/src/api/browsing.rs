@@ -1,7 +1,7 @@
 //! The tag `message-browser`: viewing messages without the read permission.
 //!
-//! The tag adds access, and only in the handlers that use this module. So a protocol, a route or
-//! an earlier release that does not know it gives the user nothing.
+//! The tag adds access, and only in the handlers that use this module. So a protocol or a route
+//! that does not know it gives the user nothing.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_auth::{Internal, LOCAL_ADMIN};
-use isthmus_broker::{Authenticate, Client, FORMAT_5, Peer, Refusal, RefusalKind, User};
+use isthmus_broker::{Authenticate, Client, Peer, Refusal, RefusalKind, User};
 use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
 use tokio::sync::Semaphore;
@@ -52,13 +52,6 @@ impl Tag {
 /// The extension of a request whose local credential a node has verified.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalRequest;
-
-impl Api {
-    /// Whether every node knows the local administrator, and would keep running what it owns.
-    pub fn has_local_admin(&self) -> bool {
-        self.broker().is_ok_and(|broker| broker.format().in_use > FORMAT_5)
-    }
-}
 
 /// The user of a request.
 #[derive(Clone)]
@@ -289,7 +282,9 @@ impl Caller {
         }
         // The listeners add the peer to each request.
         let peer = parts.extensions.get::<Peer>().cloned().ok_or(ApiError::Unauthorized)?;
-        if parts.extensions.get::<LocalRequest>().is_some() && api.has_local_admin() {
+        if parts.extensions.get::<LocalRequest>().is_some() {
+            // Until the broker has started, there is nothing to manage.
+            api.broker()?;
             return Caller::new(Internal::without_login(&api.directory, LOCAL_ADMIN), &peer);
         }
         if let Some(given) = parts.headers.get(header::AUTHORIZATION) {

@@ -194,6 +194,5 @@ pub struct FinishMigrationResult {
     /// The check of the old broker; null if it was forced, or all queues are rolled back.
     pub switch_off: Option<SwitchOff>,
     /// Where the topic messages are that a forced finish has not forwarded.
-    #[serde(default)]
     pub kept: Vec<String>,
 }

@@ -18,7 +18,7 @@ const PAUSED: &str = "bridges and outgoing deliveries are paused until `isthmus 
 
 const NOT_REPLICATED: &str = "messages that stay in memory are lost, as in a rolling restart: those \
     in non-durable queues, MQTT's QoS 0 messages, and transient messages with the policy \
-    transient-messages=memory or without the flag transient-storage";
+    transient-messages=memory";
 
 impl Node<'_> {
     /// Stops all clients, and waits until the running replicas have everything.

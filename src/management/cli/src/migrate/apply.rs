@@ -3,11 +3,10 @@
 use clap::Args;
 use isthmus_api::definitions::{ImportReport, LeftOutCode};
 use isthmus_api::field;
-use isthmus_api::overview::{CurrentUser, Overview};
+use isthmus_api::overview::CurrentUser;
 use isthmus_api::users::User;
 use isthmus_definitions::paused_kind;
 use isthmus_migrate::Plan;
-use isthmus_model::Behaviour;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -16,7 +15,7 @@ use super::setting_keys;
 use super::source::SourceArgs;
 use super::{aws, folder, report};
 use crate::Host;
-use crate::api_client::{ApiError, Reply};
+use crate::api_client::Reply;
 use crate::definitions;
 use crate::table::{cell, printable};
 use crate::{Broker, GUEST, ManageError, Target, say};
@@ -35,21 +34,6 @@ pub(super) struct ApplyArgs {
     overwrite: bool,
 }
 
-/// RabbitMQ has the same port, default user and import.
-fn require_isthmus(broker: &Broker) -> Result<(), ManageError> {
-    let problem = match broker.get::<IgnoredAny>("/api/overview") {
-        Ok(reply) if reply.json[field!(Overview, product_name)] == "Isthmus" => return Ok(()),
-        Ok(_) => "is not Isthmus".to_owned(),
-        // RabbitMQ 4 responds like this for a few seconds after its start.
-        Err(ManageError::Api(ApiError::Refused { status: 500, reason, .. })) => {
-            format!("is not Isthmus, or has failed (500 for /api/overview: {reason})")
-        }
-        Err(error) => return Err(error),
-    };
-    let text = format!("the broker at this address {problem}; give Isthmus's address with --url");
-    Err(ManageError::Usage(text))
-}
-
 pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<(), ManageError> {
     let plan = match args.source.path().filter(|path| folder::is_plan(path)) {
         Some(_) if args.source.accept_wider_access => {
@@ -61,7 +45,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
         None => args.source.plan(host)?,
     };
     let broker = Broker::new(target, host)?;
-    require_isthmus(&broker)?;
+    broker.require_isthmus()?;
     let operator = match broker.api.is_local() {
         true => crate::GUEST.to_owned(),
         false => broker.get::<CurrentUser>("/api/whoami")?.body.name,
@@ -79,7 +63,6 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     let (settings, open_items) = (setting_keys(&plan.settings), report::open_items(&plan));
     let extra_guest = has_extra_guest(&plan, &after);
-    let open_forwarding = has_open_forwarding(&after);
     if broker.json {
         let wider = Vec::from_iter(plan.items.iter().filter(|item| item.wider_access.is_some()));
         say(&report::json_text(&json!({
@@ -91,7 +74,6 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
             "settings": settings,
             "open_items": open_items,
             "extra_guest": extra_guest,
-            "open_forwarding": open_forwarding,
             "wider_access": wider,
         })));
     } else {
@@ -113,10 +95,6 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
                 settings.join(", ")
             )));
         }
-        if open_forwarding {
-            say("On this broker, dead-lettering can bypass topic permissions. Run \
-                 `isthmus behaviours enable forwarding-permissions`.");
-        }
         if extra_guest {
             say(
                 "This broker keeps its user guest, which the source does not have. Create another \
@@ -132,13 +110,6 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     }
     let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);
     if differs || open_items > 0 || !refused.is_empty() { Err(ManageError::Manual) } else { Ok(()) }
-}
-
-/// An export lists the behaviour flags that are disabled.
-fn has_open_forwarding(exported: &Value) -> bool {
-    let listed = |section: &str| exported[section].as_array().into_iter().flatten();
-    listed("topic_permissions").next().is_some()
-        && listed("behaviours").any(|flag| flag["name"] == Behaviour::ForwardingPermissions.name())
 }
 
 /// `auth.guest` applies only to a broker's first start.

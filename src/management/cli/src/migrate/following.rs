@@ -11,7 +11,7 @@ use isthmus_api::migrations::following::{
 
 use super::moves::{option, passwords};
 use super::{progress, switch_off};
-use crate::api_client::{ApiError, Reply};
+use crate::api_client::Reply;
 use crate::objects::uptime;
 use crate::table::{cell, printable, table};
 use crate::units::seconds_in;
@@ -55,12 +55,10 @@ pub(super) struct StartArgs {
     dry_run: bool,
 }
 
-/// The latest migration. Earlier releases have none.
+/// The latest migration.
 pub(super) fn latest(broker: &Broker) -> Result<Option<Reply<MigrationStatus>>, ManageError> {
-    match broker.get::<Option<MigrationStatus>>(PATH) {
-        Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Ok(None),
-        reply => reply.map(|Reply { body, json }| body.map(|body| Reply { body, json })),
-    }
+    let Reply { body, json } = broker.get::<Option<MigrationStatus>>(PATH)?;
+    Ok(body.map(|body| Reply { body, json }))
 }
 
 fn announce(preview: &MigrationPreview) -> String {
@@ -91,12 +89,7 @@ pub(super) fn start(broker: &Broker, args: &StartArgs) -> Result<(), ManageError
         options: args.option.iter().map(|text| option(text)).collect::<Result<_, _>>()?,
     };
     let check = || broker.post_for::<MigrationPreview>(&format!("{PATH}/preview"), &request);
-    let preview = match progress::during("checking both brokers", check) {
-        Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
-            return Err(ManageError::EarlierRelease("start a migration"));
-        }
-        preview => preview?,
-    };
+    let preview = progress::during("checking both brokers", check)?;
     match (broker.json, args.dry_run) {
         (true, true) => say(&format!("{:#}", preview.json)),
         (true, false) => complain(&announce(&preview)),

@@ -112,11 +112,6 @@ pub(super) fn run(broker: &Broker, args: &RehearseArgs) -> Result<(), ManageErro
         names: args.names.clone(),
         seconds: args.seconds,
     };
-    if let Err(ManageError::Api(ApiError::Refused { status: 404, .. })) =
-        broker.get::<Vec<Rehearsal>>("/api/rehearsals")
-    {
-        return Err(ManageError::EarlierRelease("rehearse"));
-    }
     let path = format!("/api/rehearsals/{}", segment(args.vhost.as_deref().unwrap_or("/")));
     let one = follow(broker, &path, &broker.post_for::<Rehearsal>(&path, &request)?.id)?;
     if broker.json {

@@ -5,19 +5,14 @@ use isthmus_api::migrations::{SwitchOff, SwitchOffAnswer};
 use serde_json::json;
 
 use super::progress;
-use crate::api_client::{ApiError, Reply};
+use crate::api_client::Reply;
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, complain, say};
 
 /// The answers for the old brokers that have moves into `vhost`, or into any.
 fn ask(broker: &Broker, vhost: Option<&str>) -> Result<Vec<Reply<SwitchOff>>, ManageError> {
     let get = || broker.get_rows::<SwitchOff>("/api/old-brokers");
-    let mut all = match progress::during("checking the old broker", get) {
-        Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
-            return Err(ManageError::EarlierRelease("check the old broker"));
-        }
-        all => all?,
-    };
+    let mut all = progress::during("checking the old broker", get)?;
     all.retain(|one| vhost.is_none_or(|vhost| one.vhosts.iter().any(|each| each == vhost)));
     Ok(all)
 }

@@ -237,6 +237,7 @@ fn import(cx: &Context, file: &Path) -> Result<(), Failure> {
     let content =
         definitions::read(file).map_err(|error| Code::Data.with(format!("{name}: {error}")))?;
     cx.output.banner(&format!("Importing definitions in JSON from a file at \"{name}\""));
+    definitions::report_conversions(&cx.broker, &content);
     match definitions::import(&cx.broker, None, content)? {
         0 => Ok(()),
         count => {

@@ -2,7 +2,6 @@
 //! alone, the same one that the console writes.
 
 use clap::Args;
-use isthmus_api::behaviours::BehaviourFlag;
 use isthmus_api::policies::{Policy, PutPolicy};
 use isthmus_api::streams::Stream;
 use isthmus_api::units::ByteSize;
@@ -16,8 +15,6 @@ use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
 
 const APPLY_TO: &str = "streams";
-
-const RAISING_FLAG: &str = "stream-policy-retention";
 
 /// At four bytes each, a policy's name still fits into 255 bytes.
 const NAME_CHARS_MAX: usize = 56;
@@ -75,7 +72,7 @@ fn amount(limit: &Value) -> Option<u64> {
     limit.as_u64().or_else(|| Some(parse_age(limit.as_str()?)? / 1000))
 }
 
-/// Fails if a lower limit would override `value`.
+/// Fails if an operator policy's lower limit would override `value`.
 fn require_effect(
     broker: &Broker,
     stream: &Stream,
@@ -89,16 +86,6 @@ fn require_effect(
             let (name, limit) = (cell(name), cell(limit));
             return Err(ManageError::Usage(format!(
                 "the operator policy '{name}' limits {key} to {limit}; raise it there first"
-            )));
-        }
-    }
-    if let Some(limit) = stream.arguments.get(&format!("x-{key}")).filter(is_lower) {
-        let flags = broker.get::<Vec<BehaviourFlag>>("/api/behaviours")?;
-        if !flags.iter().any(|flag| flag.name == RAISING_FLAG && flag.enabled) {
-            return Err(ManageError::Usage(format!(
-                "the stream was declared with x-{key}={}; to raise it, run `isthmus behaviours \
-                 enable {RAISING_FLAG}`",
-                cell(limit)
             )));
         }
     }

@@ -95,10 +95,6 @@ async fn put(
     body: Body<AlertTopic>,
 ) -> Result<StatusCode, ApiError> {
     let target = body.0?;
-    if !api.has_local_admin() {
-        let why = "alerts need data format 6: upgrade all nodes first";
-        return Err(ApiError::Precondition(why.to_owned()));
-    }
     caller.must_see(&api, &target.vhost).await?;
     api.alert_topic(&target)?.get(false).await?;
     api.set_parameter(AlertTopic::PARAMETER, Some(target)).await?;

@@ -225,11 +225,7 @@ impl Changed {
     }
 
     fn with_values(self, old: Option<&Definition>, new: Option<&Definition>) -> Changed {
-        let operation = match self.kind {
-            "behaviour" => Some(if new.is_some() { "enabled" } else { "disabled" }),
-            _ => values::pausing(old, new),
-        };
-        Changed { operation, values: values::between(old, new), ..self }
+        Changed { operation: values::pausing(old, new), values: values::between(old, new), ..self }
     }
 
     /// The user whom this has deleted, if it has.

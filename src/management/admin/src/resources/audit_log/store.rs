@@ -1,7 +1,7 @@
 //! Stores each entry of the audit log as an internal parameter.
 //!
 //! Parameters are replicated, encrypted and backed up. No route or protocol reaches them, they
-//! belong to no virtual host, alarms do not block them, and earlier releases ignore unknown ones.
+//! belong to no virtual host, and alarms do not block them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

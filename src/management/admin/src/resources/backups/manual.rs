@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use std::sync::Arc;
 
 use axum::Json;
@@ -12,7 +11,6 @@ use isthmus_api::backup::{BackupSummary, CreateBackup, RestoreResumed};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::fs::StagedDirectory;
 use isthmus_broker::{Backup, BackupError, BackupOptions, RestorePause};
-use isthmus_model::Behaviour;
 
 use crate::api::body::Body;
 use crate::api::caller::{Caller, Tag};
@@ -42,7 +40,8 @@ pub(super) async fn post(
         _ => ApiError::Failed(error.to_string()),
     })?;
     if let Some(parent) = directory.parent() {
-        check(&api, parent).await?;
+        api.check_backup_location(parent).await?;
+        api.check_backup_space(parent).await?;
     }
     let shown = directory.display().to_string();
     tracing::info!(directory = %shown, user = %caller.user.name(), allow_stale, skip_key_check, "backup started");
@@ -63,17 +62,6 @@ pub(super) async fn post(
     let Backup { index, page_files, bytes, master_key, recovery_key } =
         backup.await.map_err(|_| ApiError::Unavailable)??;
     Ok(Json(BackupSummary { directory, index, page_files, bytes, master_key, recovery_key }))
-}
-
-async fn check(api: &Api, parent: &Path) -> Result<(), ApiError> {
-    match api.check_backup_location(parent).await {
-        // Scripts for earlier releases may copy their backups from there.
-        Err(error) if !api.recent_settings()?.is_enabled(Behaviour::ClientDefaults) => {
-            tracing::warn!("{error}");
-        }
-        checked => checked?,
-    }
-    api.check_backup_space(parent).await
 }
 
 /// Ends the pause after a restore.

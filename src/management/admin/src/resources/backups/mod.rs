@@ -197,10 +197,6 @@ async fn get(State(api): ApiState) -> Result<Json<BackupScheduleStatus>, ApiErro
 
 async fn put(State(api): ApiState, body: Body<BackupSchedule>) -> Result<StatusCode, ApiError> {
     let schedule = body.0?;
-    if !api.has_local_admin() {
-        let why = "an older leader would ignore the schedule: upgrade all nodes first";
-        return Err(ApiError::Precondition(why.to_owned()));
-    }
     let local = match schedule.check().map_err(ApiError::Invalid)? {
         BackupDestination::Directory(path) => {
             api.check_backup_location(path).await?;

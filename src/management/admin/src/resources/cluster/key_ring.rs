@@ -47,8 +47,8 @@ impl Api {
         self.access_keys.ring()
     }
 
-    /// Makes the key ring once every node of the cluster can read it, and encrypts it again when the node
-    /// has another secret. Says what is wrong with it.
+    /// Creates the key ring, and encrypts it again when the node has another secret.
+    /// Says what is wrong with it.
     pub async fn keep_key_ring(&self) -> Infallible {
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         let mut said = None;
@@ -70,7 +70,6 @@ impl Api {
             }
             if matches!(repaired, Ok(Some(_))) && *broker.leads().borrow() {
                 let _guard = self.changing.lock().await;
-                // Refused as long as the cluster has nodes of an earlier release.
                 if let Err(error) = repair(self).await {
                     tracing::debug!(%error, "the key ring is not stored yet");
                 }

@@ -1,6 +1,5 @@
-//! The cluster and its nodes: status, health checks, behaviour flags and the key ring.
+//! The cluster and its nodes: status, health checks and the key ring.
 
-mod behaviours;
 pub(crate) mod clock;
 pub(crate) mod damage_findings;
 pub(crate) mod findings;
@@ -20,8 +19,6 @@ use crate::api::routes::{Route, table};
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/keys" administrator key_ring::get "The key ring, with which the nodes encrypt logins and access keys";
     post   "/api/keys/rotate" administrator key_ring::rotate "Rotate the key ring; the previous key still decrypts";
-    get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";
-    put    "/api/behaviours/{name}" administrator behaviours::put "Enable or disable a behaviour flag";
     get    "/api/clock" monitoring clock::get "The offsets of the nodes' clocks and of log time";
     post   "/api/clock/correct" administrator clock::correct "Set log time to the clock; TTLs, delays and leases keep their remaining time";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";

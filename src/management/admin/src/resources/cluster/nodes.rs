@@ -104,7 +104,7 @@ impl Api {
             enabled_plugins: plugins(self).into_iter().map(str::to_owned).collect(),
             being_drained: !self.status.is_ready(),
             version: Some(self.status.version().to_owned()),
-            encryption: Some(self.encryption_summary().await),
+            encryption: self.encryption_summary().await,
             ..stats.unwrap_or_else(|_| no_stats())
         }
     }
@@ -220,8 +220,8 @@ fn own_stats(metrics: Option<&Arc<dyn Metrics>>) -> NodeStats {
             mem_used: usage.resident_bytes,
             mem_calculation_strategy: "rss".to_owned(),
             disk_free: alarms.disk_free_bytes,
-            disk_total: Some(alarms.disk_size_bytes),
-            cpu_seconds: Some(usage.cpu_seconds),
+            disk_total: alarms.disk_size_bytes,
+            cpu_seconds: usage.cpu_seconds,
             log_size: Some(snapshot.log_bytes),
             io_sync_count: Some(snapshot.log_syncs_total),
             io_sync_avg_time: Some(
@@ -378,7 +378,7 @@ impl Member {
             silent: peer.silent,
             lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
             alarms: alarms.filter_map(|(is_set, name)| is_set.then_some(name)).collect(),
-            encryption: stats.and_then(NodeStats::known_encryption),
+            encryption: stats.and_then(|stats| stats.encryption.clone()),
         }
     }
 }

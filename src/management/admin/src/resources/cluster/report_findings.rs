@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use isthmus_auth::RingState;
 use isthmus_broker::cluster::peer::{Expiry, NodeReport};
-use isthmus_model::{Behaviour, now_ms};
+use isthmus_model::now_ms;
 
 use super::nodes::name_of;
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Severity};
@@ -75,8 +75,7 @@ impl Api {
 }
 
 pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiError> {
-    let refuses_cas = api.broker()?.settings().borrow().is_enabled(Behaviour::FleetProtection);
-    let mut found = of_node(own, refuses_cas);
+    let mut found = of_node(own);
     let Some(membership) = api.broker()?.membership() else { return Ok(found) };
     let status = membership.status();
     let has_other_voters = status.peers.iter().filter(|peer| peer.is_established_voter).count() > 1;
@@ -88,7 +87,7 @@ pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiErro
             found.push(short_node_list(&name));
         }
         let Some(report) = report else { continue };
-        let mut findings = of_node(&report, refuses_cas);
+        let mut findings = of_node(&report);
         findings.extend(report.signing_key_error.as_deref().map(backend_findings::of_standby));
         // A replica's site may differ on purpose.
         if !peer.is_replica && report.version == own.version {
@@ -103,10 +102,9 @@ pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiErro
     Ok(found)
 }
 
-/// `refuses_cas` says whether expired client CAs are refused.
-fn of_node(report: &NodeReport, refuses_cas: bool) -> Vec<Finding> {
+fn of_node(report: &NodeReport) -> Vec<Finding> {
     let now_s = now_ms() / 1000;
-    let expiries = report.expiries.iter().filter_map(|one| expiry(one, now_s, refuses_cas));
+    let expiries = report.expiries.iter().filter_map(|one| expiry(one, now_s));
     let mut found = Vec::from_iter(expiries);
     found.extend(certificate_findings::lockouts(&report.expired_clients));
     found.extend(report.reload_errors.iter().map(|error| reload(error)));
@@ -123,7 +121,7 @@ fn of_node(report: &NodeReport, refuses_cas: bool) -> Vec<Finding> {
     found
 }
 
-fn expiry(Expiry { kind, file, at_s }: &Expiry, now_s: u64, refuses_cas: bool) -> Option<Finding> {
+fn expiry(Expiry { kind, file, at_s }: &Expiry, now_s: u64) -> Option<Finding> {
     let left_s = u64::try_from(*at_s).unwrap_or(0).saturating_sub(now_s);
     let advice = "Replace the file. The broker reloads it automatically.";
     if kind == "revocation_list" {
@@ -144,10 +142,8 @@ fn expiry(Expiry { kind, file, at_s }: &Expiry, now_s: u64, refuses_cas: bool) -
         _ => return None,
     };
     let reason = match (kind.as_str(), left_s) {
-        ("client_ca", 0) if refuses_cas => "Clients that depend on it are refused.",
-        ("client_ca", _) if refuses_cas => "Clients that depend on it will be refused.",
-        ("client_ca", 0) => "It still admits clients. The flag fleet-protection will refuse them.",
-        ("client_ca", _) => "The flag fleet-protection will refuse its clients from then on.",
+        ("client_ca", 0) => "Clients that depend on it are refused.",
+        ("client_ca", _) => "Clients that depend on it will be refused.",
         (_, 0) => "TLS handshakes that need it fail.",
         _ => "TLS handshakes that need it will fail.",
     };
@@ -290,11 +286,8 @@ mod tests {
     fn certificates_are_reported_early_and_revocation_lists_once_expired() {
         let found = |kind: &str, days: i64| {
             let at_s = (100 + days) * DAY_S as i64;
-            let found = expiry(
-                &Expiry { kind: kind.into(), file: "a.pem".into(), at_s },
-                100 * DAY_S,
-                true,
-            );
+            let found =
+                expiry(&Expiry { kind: kind.into(), file: "a.pem".into(), at_s }, 100 * DAY_S);
             found.map(|finding| finding.severity)
         };
         assert_eq!(found("certificate", 30), None);

@@ -509,8 +509,6 @@ async fn close_of_streams(
 
 /// The connection of this name, if `caller` may see it.
 fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
-    // Earlier releases separated the id with `#`.
-    let wanted = wanted.replace('#', "-");
     let id = wanted.rsplit_once('-').and_then(|(_, id)| id.parse().ok()).map(SessionId);
     let found = api.broker()?.connection(id.ok_or(ApiError::NotFound)?);
     let is_it = |one: &ConnectionStatus| sees(caller)(one.user.as_ref()) && name(one) == wanted;

@@ -18,12 +18,12 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::redaction::redact;
+use crate::api::caller::LocalRequest;
 use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState, request};
 
-const PARTS: [(&str, &str); 19] = [
+const PARTS: [(&str, &str); 18] = [
     ("audit_log_status", "/api/activity/status"),
-    ("behaviours", "/api/behaviours"),
     ("bridges", "/api/bridges?page=1&page_size=500"),
     ("clock", "/api/clock"),
     ("connections", "/api/connections?page=1&page_size=500"),
@@ -67,6 +67,7 @@ pub(super) struct Options {
 struct Collector {
     routes: Router,
     peer: Peer,
+    local: Option<LocalRequest>,
     headers: HeaderMap,
     timeout: Duration,
 }
@@ -74,6 +75,9 @@ struct Collector {
 impl Collector {
     async fn fetch(&self, path: &str) -> Result<(u16, Bytes), String> {
         let mut request = Request::builder().uri(path).extension(self.peer.clone());
+        if let Some(local) = self.local {
+            request = request.extension(local);
+        }
         for name in [header::HOST, header::AUTHORIZATION, header::COOKIE] {
             for value in self.headers.get_all(&name) {
                 request = request.header(&name, value);
@@ -111,6 +115,7 @@ pub(super) async fn get(
     State(api): ApiState,
     Extension(sources): Extension<Arc<Sources>>,
     Extension(peer): Extension<Peer>,
+    local: Option<Extension<LocalRequest>>,
     headers: HeaderMap,
     Query(options): Query<Options>,
 ) -> Result<Json<SupportBundle>, ApiError> {
@@ -120,7 +125,8 @@ pub(super) async fn get(
         return Err(ApiError::Invalid(reason));
     }
     let timeout = Duration::from_secs(seconds.into());
-    let collector = Collector { routes: sources.routes.clone(), peer, headers, timeout };
+    let local = local.map(|Extension(local)| local);
+    let collector = Collector { routes: sources.routes.clone(), peer, local, headers, timeout };
     let public = join_all(PUBLIC_PARTS.map(|(_, path)| collector.fetch(path)));
     let private = join_all(PARTS.map(|(_, path)| collector.fetch(path)));
     let (public, private) = join(public, private).await;

@@ -51,9 +51,6 @@ pub enum EncryptionOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum EncryptionFailure {
-    /// The node's release has no encryption.
-    #[error("this node runs an earlier release without encryption: upgrade it first")]
-    Unsupported,
     /// The node is plain, or the master key is wrong or disabled.
     #[error("{0}")]
     Refused(String),
@@ -69,9 +66,7 @@ impl EncryptionFailure {
     /// The status and `error` of the response.
     fn http(&self) -> (StatusCode, &'static str) {
         match self {
-            Self::Unsupported | Self::Refused(_) => {
-                (StatusCode::PRECONDITION_FAILED, "precondition_failed")
-            }
+            Self::Refused(_) => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             Self::Unavailable(_) => (StatusCode::BAD_GATEWAY, "bad_gateway"),
             Self::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
         }
@@ -109,28 +104,17 @@ async fn check(State(api): ApiState) -> Result<Json<EncryptionReport>, ApiError>
     report
 }
 
-async fn status_of(api: &Api, node: &NodeName, operation: EncryptionOperation) -> EncryptionResult {
-    match run_on(api, node, operation).await {
-        // An earlier release may be encrypted without knowing the test.
-        Err(EncryptionFailure::Unsupported) if operation == EncryptionOperation::Check => {
-            run_on(api, node, EncryptionOperation::Status).await
-        }
-        result => result,
-    }
-}
-
 async fn report(
     api: &Api,
     operation: EncryptionOperation,
 ) -> Result<Json<EncryptionReport>, ApiError> {
     let nodes = api.all_node_names()?;
-    let results = join_all(nodes.iter().map(|node| status_of(api, node, operation)));
+    let results = join_all(nodes.iter().map(|node| run_on(api, node, operation)));
     let show = |(node, result): (&NodeName, EncryptionResult)| {
         let bare = |state, error| NodeEncryptionStatus { state, error, details: None };
         let status = match result {
             Ok(EncryptionResponse::Status(status)) => *status,
             Ok(_) => bare(EncryptionState::Unreachable, Some("malformed response".to_owned())),
-            Err(EncryptionFailure::Unsupported) => bare(EncryptionState::Plain, None),
             Err(error) => bare(EncryptionState::Unreachable, Some(error.to_string())),
         };
         NodeEncryption { name: node.name.clone(), node: node.number, status }

@@ -17,7 +17,7 @@ use isthmus_api::field;
 use isthmus_broker::ExchangeCounters;
 use isthmus_contract::Command;
 use isthmus_definitions::objects::{exchange, to_object};
-use isthmus_model::{Behaviour, ExchangeDef, TopologyChange};
+use isthmus_model::{ExchangeDef, TopologyChange};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -231,9 +231,7 @@ async fn put(
         })
         .await?;
     let is_new = existing.is_none();
-    if body.durable.is_none() && api.settings().await?.is_enabled(Behaviour::RabbitmqSemantics) {
-        body.durable = Some(existing.unwrap_or(false));
-    }
+    body.durable = body.durable.or(existing).or(Some(false));
     let change = TopologyChange::DeclareExchange(exchange::definition(name.into(), body)?);
     client.ask(|token| Command::Topology { token, change }).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })

@@ -32,8 +32,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// What the key ring encrypts here. Each kind has its own key, so that no node, also of an
-    /// earlier release, takes a session for a password.
+    /// What the key ring encrypts here. Each kind has its own key, so that no node takes
+    /// a session for a password.
     fn purpose(self) -> &'static str {
         match self {
             Kind::Password => "console cookies",

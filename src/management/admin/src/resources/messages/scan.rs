@@ -94,12 +94,7 @@ impl Conditions {
 
     /// Whether a message that was read from a stream matches. This runs outside the core, so it can
     /// afford to search the decoded body too. May block.
-    pub(crate) fn matches(
-        &self,
-        message: &Message,
-        encodings: Encodings,
-        typed_selectors: bool,
-    ) -> bool {
+    pub(crate) fn matches(&self, message: &Message, encodings: Encodings) -> bool {
         let ((batch, record), delivery) = (message.record(), message.delivery());
         let arrived_at = delivery.appended_at.unwrap_or_default();
         let candidate = Candidate {
@@ -108,7 +103,7 @@ impl Conditions {
             redelivered: false,
             delivery_count: 0,
             annotations: delivery.annotations.as_deref(),
-            context: FilterContext { typed_selectors, arrived_at },
+            context: FilterContext { typed_selectors: true, arrived_at },
         };
         let has_text = |text: &Regex| {
             text.is_match(searched(message.body()))

@@ -27,8 +27,7 @@ use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
 use isthmus_model::{
-    Behaviour, IdMap, Lifetime, QueueId, Reply, Table, Time, TopologyChange, Value as ModelValue,
-    now_ms,
+    IdMap, Lifetime, QueueId, Reply, Table, Time, TopologyChange, Value as ModelValue, now_ms,
 };
 use serde::Deserialize;
 
@@ -467,15 +466,10 @@ async fn put(
         .await?;
     let is_new = existing.is_none();
     let has_sqs_settings = !attributes.is_empty() || !tags.is_empty();
-    let durable = match durable {
-        Some(durable) => durable,
-        None if api.settings().await?.is_enabled(Behaviour::RabbitmqSemantics) => {
-            // RabbitMQ's default is false. These kinds of queue must be durable.
-            let is_classic = arguments.get("x-queue-type").is_none_or(|kind| kind == "classic");
-            existing.unwrap_or(!is_classic || has_sqs_settings || name.ends_with(".fifo"))
-        }
-        None => true,
-    };
+    // RabbitMQ's default is false, but the other kinds of queue must be durable.
+    let is_classic = arguments.get("x-queue-type").is_none_or(|kind| kind == "classic");
+    let durable =
+        durable.or(existing).unwrap_or(!is_classic || has_sqs_settings || name.ends_with(".fifo"));
     let queue = QueueBody { durable, auto_delete, arguments };
     let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
     if condition.if_absent && !is_new {

@@ -7,7 +7,7 @@ use axum::extract::{Path, Query, State};
 use isthmus_api::messages::{StreamMessage, StreamMessagePage};
 use isthmus_broker::Message;
 use isthmus_model::stream::{Offset, Start, offset_of};
-use isthmus_model::{Behaviour, CommandError, Encodings};
+use isthmus_model::{CommandError, Encodings};
 use serde::Deserialize;
 
 use super::tracking::resolve;
@@ -77,7 +77,6 @@ pub(super) async fn list(
         truncate,
         decodes: query.decode,
         encodings,
-        typed_selectors: api.settings().await?.is_enabled(Behaviour::TypedSelectors),
         deadline: is_search.then(|| Instant::now() + scan::TIME_MAX),
         page: StreamMessagePage::default(),
         bytes: 0,
@@ -111,7 +110,6 @@ struct Scan {
     truncate: u32,
     decodes: bool,
     encodings: Encodings,
-    typed_selectors: bool,
     deadline: Option<Instant>,
     page: StreamMessagePage,
     bytes: usize,
@@ -128,7 +126,7 @@ impl Scan {
         }
         self.page.looked_at += 1;
         if self.key.as_ref().is_none_or(|key| scan::has_key(message, key))
-            && self.conditions.matches(message, self.encodings, self.typed_selectors)
+            && self.conditions.matches(message, self.encodings)
         {
             let mut shown = messages::browse::shown(message, self.encodings, self.truncate);
             if self.decodes {

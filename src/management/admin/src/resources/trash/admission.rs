@@ -9,7 +9,7 @@ use isthmus_broker::Client;
 use isthmus_broker::topology::is_service_queue;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::internal::Internal;
-use isthmus_model::{Behaviour, QueueDef, Table};
+use isthmus_model::{QueueDef, Table};
 use serde::Deserialize;
 
 use super::keeper::DISK_MARGIN;
@@ -32,7 +32,6 @@ struct Stored {
     attributes: Arc<Table>,
     bytes: u64,
     transient_messages: u64,
-    is_enabled: bool,
 }
 
 impl Api {
@@ -47,7 +46,6 @@ impl Api {
                 attributes: Arc::clone(&stored.attributes),
                 bytes: stored.stored_bytes(),
                 transient_messages: messages.saturating_sub(stored.runs.len()),
-                is_enabled: leader.ledger().settings().is_enabled(Behaviour::QueueTrash),
             })
         })
         .await
@@ -68,8 +66,6 @@ impl Api {
             || is_service_queue(&queue.def.name)
         {
             "the trash keeps no internal queues".to_owned()
-        } else if !queue.is_enabled {
-            "the behaviour flag queue-trash is disabled".to_owned()
         } else if limits.retention.is_zero() {
             "trash.retention is 0".to_owned()
         } else if queue.bytes > limits.bytes {

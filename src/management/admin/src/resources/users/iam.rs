@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use isthmus_api::field;
 use isthmus_api::iam::{IamPolicy, IamRole, IamUser, PutIamRole, PutIamUser};
 use isthmus_auth::{FormError, iam};
-use isthmus_broker::FORMAT_4;
 use isthmus_definitions::objects::iam::{show_role, show_user, to_json};
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table};
@@ -101,9 +100,6 @@ pub(super) async fn get_role(
 fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {
     let directory = api.directory.load();
     let table = valid(iam::table(key, given, &directory))?;
-    if api.broker()?.format().in_use < FORMAT_4 {
-        iam::check_before_format_4(&table)?;
-    }
     match owner(key, &table).filter(|user| directory.user(user).is_none()) {
         Some(user) => Err(ApiError::Invalid(format!("there is no user '{user}'"))),
         None => Ok(table),

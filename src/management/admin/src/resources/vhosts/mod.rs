@@ -134,20 +134,8 @@ async fn put(
         let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, creator);
         api.set(key, Some(isthmus_auth::Permission::table(".*", ".*", ".*"))).await?;
     }
-    or_later(&vhost, describe(&api, &vhost, &body).await)?;
+    describe(&api, &vhost, &body).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-/// Passes over properties that cannot be stored yet, because some nodes of the cluster run the release
-/// before. That one ignores them as well, and creates the virtual host.
-fn or_later(vhost: &str, described: Result<(), ApiError>) -> Result<(), ApiError> {
-    match described {
-        Err(ApiError::Broker(CommandError::DefinitionNeedsUpgrade(why))) => {
-            tracing::warn!(vhost, "the virtual host exists, but {why}");
-            Ok(())
-        }
-        described => described,
-    }
 }
 
 /// Sets the properties of a virtual host that `given` has.
@@ -215,21 +203,5 @@ async fn delete(
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(CommandError::Precondition(why)) => Err(ApiError::Precondition(why)),
         Err(error) => Err(error.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn properties_that_cannot_be_stored_yet_are_no_error() {
-        let refused = |why: String| Err(ApiError::Broker(CommandError::Precondition(why)));
-        assert!(or_later("v", Ok(())).is_ok());
-        assert!(
-            or_later("v", Err(CommandError::DefinitionNeedsUpgrade(String::new()).into())).is_ok()
-        );
-        assert!(or_later("v", refused("something else".to_owned())).is_err());
-        assert!(or_later("v", Err(ApiError::Unavailable)).is_err());
     }
 }

@@ -75,7 +75,7 @@ impl Consumed {
 
     /// If that fails, the next evaluation tries again.
     pub(super) async fn store(&self, api: &Api) {
-        if let Some(list) = self.changed.as_ref().filter(|_| api.has_local_admin()) {
+        if let Some(list) = &self.changed {
             tokio::time::timeout(STORE_TIMEOUT, api.set_state(STATE, list)).await.ok();
         }
     }
