@@ -16,7 +16,7 @@ from containers import ROOT, Network, run
 from control_plane import ControlPlane, Namespace, Object, until
 from deploy_clients import amqp, http
 from kubelet import Kubelet
-from releases import release_binary
+from releases import COMMIT, release_binary
 from rollout_load import Load
 from test_bench import bench_binary
 from timing import IS_BENCHMARK
@@ -133,8 +133,8 @@ def test_a_rollout_with_a_deep_backlog_loses_nothing(release: Release) -> None:
 
 
 def test_a_release_of_the_previous_chart_upgrades(release: Release, tmp_path: Path) -> None:
-    run(f"git -C '{ROOT}' archive b81cc1e0 deploy/helm | tar -x -C '{tmp_path}'")
-    release.kubelet.images["isthmus:0.1.0"] = release_binary("b81cc1e0")
+    run(f"git -C '{ROOT}' archive {COMMIT} deploy/helm | tar -x -C '{tmp_path}'")
+    release.kubelet.images["isthmus:0.5.0"] = release_binary()
     # The API server stores this size in another unit.
     release.install("--set=persistence.size=1.5Gi", chart=tmp_path / "deploy/helm/isthmus")
 
@@ -142,9 +142,9 @@ def test_a_release_of_the_previous_chart_upgrades(release: Release, tmp_path: Pa
         pods = release.kubelet.ready()
         return [pod.container.exec("isthmus", "--version").stdout.split()[1] for pod in pods]
 
-    assert versions() == 3 * ["0.1.0"]
+    assert versions() == 3 * ["0.5.0"]
     roll_with_backlog(release, BACKLOG // 4, "image.tag=next")
-    assert "0.1.0" not in versions()
+    assert "0.5.0" not in versions()
 
 
 def test_volumes_are_expanded_without_a_restart(release: Release) -> None:

@@ -209,17 +209,19 @@ def test_a_bad_query_string_is_rejected_in_json(own_isthmus: Broker) -> None:
 @pytest.mark.soak
 @pytest.mark.heavy
 def test_a_cluster_with_the_previous_release(tmp_path: Path) -> None:
-    with Cluster(tmp_path, STABLE_LEADER, program=release_binary_or_skip("b81cc1e0")) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER, program=release_binary_or_skip()) as cluster:
         old, new = cluster.leader(), cluster.standby()
         new.program = None
         new.restart()
         cluster.wait_whole(WITHIN_S)
-        assert "earlier release" in cli(new, "log-level")[1]
+        assert cli(new, "log-level")[0] == 0
         cluster.transfer(new.number)
         eventually(lambda: ask(old, "PUT", "vhosts/mixed").status < 300, WITHIN_S)
-        assert "changed on 1 of 3 nodes" in cli(old, "log-level", "reset")[1]
+        assert cli(old, "log-level", "reset")[0] == 0
         wait_stored(new)
         cluster.transfer(old.number)
-        assert "audit-log" not in str(api(old, "GET", "definitions"))
+        eventually(lambda: "mixed" in names(new), WITHIN_S)
+        eventually(lambda: ask(new, "PUT", "vhosts/later").status < 300, WITHIN_S)
+        wait_stored(old)
         cluster.transfer(new.number)
-        eventually(lambda: "mixed" in names(old), WITHIN_S)
+        eventually(lambda: {"mixed", "later"} <= set(names(old)), WITHIN_S)

@@ -131,9 +131,6 @@ def test_a_retention_update_affects_only_its_stream(cli: Cli) -> None:
     }
     assert found["log.a"] == ("retention-log.a", 3 * 3600, 5_000_000)
     assert found["log-a"] == ("logs", 3600, 5_000_000)
-    cli("behaviours disable stream-policy-retention")
-    assert "behaviours enable" in cli("streams update log-a --retention 2h", 1)
-    cli("behaviours enable stream-policy-retention")
 
 
 def test_errors_name_the_fix(cli: Cli) -> None:

@@ -95,7 +95,7 @@ def test_the_overview_counts_only_what_the_user_may_see(own_isthmus):
 
 
 def quoted(text):
-    return text.replace("#", "%23").replace(" ", "%20")
+    return text.replace(" ", "%20")
 
 
 def test_messages_go_in_and_out_as_rabbitmqadmin_sends_them(isthmus, name):

@@ -36,7 +36,6 @@ NAMES = {
     "/delivery-streams/{vhost}/{name}": {},
     "/table-schemas/{vhost}/{name}": {"name": "shop.orders"},
     "/blocks/{kind}/{name}": {"kind": "client_id", "name": "meter-3"},
-    "/behaviours/{name}": {"name": "typed-selectors"},
     "/finding-mutes/{kind}": {"kind": "no_consumer"},
 }
 USUAL = {

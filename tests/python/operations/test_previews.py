@@ -346,16 +346,14 @@ def test_an_import_is_compared_and_previewed(own_isthmus: Broker, tmp_path: Path
 
     queues = [{"vhost": "/", "name": "orders", "arguments": {"x-max-length": 5}}]
     users = [user | {"password_hash": "c2VjcmV0"} for user in document["users"] if user["name"] == "app"]
-    flags = [{"name": "typed-selectors", "enabled": False}]
-    save(policies=policy(), queues=queues, users=users, behaviours=flags)
+    save(policies=policy(), queues=queues, users=users)
     cli("definitions diff file.json", code=1)
     preview = cli.json("definitions import file.json --dry-run")
     kinds = {(one["section"], one["kind"]) for one in preview["differences"]}
     assert kinds >= {("policies", "changed"), ("queues", "conflict"), ("users", "extra")}
     assert "c2VjcmV0" not in json.dumps(preview) and preview["effects"]["discarded"] == 40
     code, screen = cli.on_terminal(f"definitions import {file}", "n")
-    assert code == 1 and "delete 40 messages and disable the behaviour flag typed-selectors" in screen
+    assert code == 1 and "delete 40 messages" in screen
     assert ready(cli, "orders") == 50
     cli("definitions import file.json")
     eventually(lambda: ready(cli, "orders") == 10)
-    assert "typed-selectors" in cli("audit-log show " + str(cli.json("audit-log list --filter disabled")[0]["id"]))

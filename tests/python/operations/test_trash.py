@@ -163,7 +163,7 @@ def test_sqs_clients_get_restored_messages_as_they_were(isthmus, cli, name) -> N
     eventually(lambda: len(received()) == 3)
 
 
-def test_the_flag_and_the_limits_apply(tmp_path) -> None:
+def test_the_limits_apply(tmp_path) -> None:
     with Broker(tmp_path / "data", {"trash.bytes_max": "4 KiB"}) as broker:
         cli = Cli(broker, tmp_path)
         for queue, count in ("large", 600), ("first", 300), ("second", 300):
@@ -174,9 +174,8 @@ def test_the_flag_and_the_limits_apply(tmp_path) -> None:
         eventually(lambda: "evicted" in cli("audit-log list --filter first"))
         assert [item["queue"] for item in cli.json("trash list")] == ["second"]
         cli("trash purge")
-        cli("behaviours disable queue-trash")
-        fill(broker, "first", 1)
-        assert "queue-trash is disabled" in cli.on_terminal("queues delete first", "y")[1]
+        fill(broker, "large", 600)
+        assert "exceed trash.bytes_max" in cli.on_terminal("queues delete large", "y")[1]
         assert cli.json("trash list") == []
 
 

@@ -121,8 +121,7 @@ def test_backups_stay_out_of_the_data_directory(own_isthmus, cli, tmp_path) -> N
     document = {"global_parameters": [{"name": "isthmus.backup-schedule", "value": value}]}
     api(own_isthmus, "POST", "definitions", document)
     eventually(lambda: "outside it" in str(api(own_isthmus, "GET", "backup-schedule")[1]["error"]))
-    cli("behaviours disable client-defaults")
-    cli(f"backup {own_isthmus.data_dir}/today")
+    cli(f"backup {tmp_path}/today")
     assert "created backup" in cli("audit-log list")
 
 
