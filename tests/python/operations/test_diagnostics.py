@@ -11,6 +11,7 @@ import pytest
 from broker import Broker
 from cluster import Cluster, words
 from helpers import eventually
+from node_cli import must
 from test_audit_log import WITHIN_S, cli, names, wait_stored
 from test_management import ask
 from test_mqtt import api
@@ -131,6 +132,12 @@ def test_a_bundle_has_no_secrets_or_messages(tmp_path: Path) -> None:
     saved = bundle(broker, tmp_path, "--set", f"amqp.anonymous_password={SECRET}")
     assert set(saved["missing"]) == {"management_api", "health", "metrics"}
     assert saved["parts"]["local_configuration"]["amqp.anonymous_password"] == "[redacted]"
+
+
+def test_a_bundle_needs_only_the_local_credential(own_isthmus: Broker, tmp_path: Path) -> None:
+    must(own_isthmus, "users", "delete", "guest")
+    must(own_isthmus, "support-bundle", "--output", tmp_path / "bundle.json")
+    assert {"bridges", "clock"} <= json.loads((tmp_path / "bundle.json").read_text())["parts"].keys()
 
 
 @pytest.mark.heavy
