@@ -43,6 +43,9 @@ pub const TRASH_PREFIX: &str = "amq.trash.";
 /// The service streams of SQL queries. They record the [publisher](crate::publisher) of a message.
 pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
 
+/// The field of a progress with the streams and super streams whose retention is suspended.
+pub const KEPT_STREAMS: &str = "kept-streams";
+
 /// The prefix of the queues and exchanges that mesh links declare.
 pub const MESH_PREFIX: &str = "mesh: ";
 

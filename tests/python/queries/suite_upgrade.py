@@ -1,107 +1,133 @@
-"""Queries and state of the real release b81cc1e0, with its broker and its worker."""
+"""Legacy queries and state of the real release 0.5.0, with its broker and its worker."""
 
 from pathlib import Path
 
 import pytest
 
 from broker import Broker
-from cluster import STABLE_LEADER, Cluster
-from endpoints import count_per_second, refusal, send_times, stream, topic
-from oracle import assert_same
+from endpoints import copy, count_per_second, refusal, send_times, stream, tables, topic
 from querying import Client, sql_binary, sql_settings
-from random_cases import EVENTS, Case
-from random_events import LAST_MS
 from releases import release_binary, release_worker
-from targets import NEVER_IDLE, create_targets, read_targets
+from test_service import cli, wait_error
 
 pytestmark = pytest.mark.soak_only
 
-RELEASE = "b81cc1e0"
+AVERAGE = (
+    "INSERT INTO o SELECT AVG(v) FROM TUMBLE(TABLE i, DESCRIPTOR(ts), INTERVAL '1' SECOND) "
+    "GROUP BY window_start, window_end"
+)
 
 
 def counting(name: str) -> str:
     return count_per_second(topic(name), stream(name))
 
 
-@pytest.mark.parametrize("first", ["broker", "worker"])
-def test_queries_continue(tmp_path: Path, first: str) -> None:
-    broker = Broker(tmp_path / "data", sql_settings(program=release_worker(RELEASE)))
-    broker.program, client = release_binary(RELEASE), Client(broker)
-    with broker:
-        for name in "running", "commented", "changed":
-            client.create(client.create_stream(name), counting(name))
-            assert send_times(client, name, 1, 2, 3, 1001) == [3]
-        client.pause("commented")
-        client.pause("changed")
-        if first == "broker":
-            broker.program = None
-        else:
-            broker.settings["sql.program"] = sql_binary()
-        broker.restart()
-        assert send_times(client, "running", 4, 1002, 2001) == [3, 2]
-
-        broker.program, broker.settings["sql.program"] = None, sql_binary()
-        broker.restart()
-        assert send_times(client, "running", 2002, 3001) == [3, 2, 2]
-        client.create(client.create_stream("unflagged"), counting("unflagged"))
-        client.api("PUT", "behaviours/sql-semantics", {"enabled": True})
-        client.create("commented", counting("commented") + " -- comment", paused=False)
-        assert send_times(client, "commented", 4, 1002, 2001) == [3, 2]
-        assert {query["semantics"] for query in client.api("GET", "queries")} == {"legacy"}
-        client.create(
-            "changed", counting("changed"), semantics="flink", discard_state=True, paused=False
-        )
-        assert send_times(client, "changed", 4, 1002, 2001) == [3, 1]
-
-        broker.settings["sql.program"] = release_worker(RELEASE)
-        broker.restart()
-        assert send_times(client, "running", 3002, 4001) == [3, 2, 2, 2]
-        query = client.query("changed")
-        assert (query["state"], "too old" in query["error"]["message"]) == ("waiting", True)
-        assert "too old" in refusal(client, 503, "new", counting("running"))
+def with_values(name: str, insert: str) -> str:
+    columns = "v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+    return tables(stream(f"{name}.in"), columns, stream(name), "n DOUBLE") + insert
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_the_state_of_all_operators_continues(tmp_path: Path, seed: int) -> None:
-    broker = Broker(tmp_path / "data", sql_settings(program=release_worker(RELEASE)))
-    broker.program, client, case = release_binary(RELEASE), Client(broker), Case(seed)
-
-    def publish(third: int) -> None:
-        for source in case.sources:
-            source.publish(client, source.events[third * EVENTS // 3 :][: EVENTS // 3])
-        client.wait_caught_up("q")
-
-    with broker:
-        script = "".join(source.create(client, "q", NEVER_IDLE) for source in case.sources)
-        client.create("q", script + create_targets(client, "q", case.inserts))
-        publish(0)
-        publish(1)
-        broker.program, broker.settings["sql.program"] = None, sql_binary()
-        broker.restart()
-        publish(2)
-        for source in case.sources:
-            source.close_windows(client)
-        end_ms = LAST_MS - 1000 * max(source.delay_s for source in case.sources)
-        client.wait("q", lambda query: (query["lag"], query["watermark_ms"]) == (0, end_ms))
-        assert_same(case.inserts, read_targets(client, "q", case.inserts), case.expected)
+def send_values(client: Client, name: str, *rows: tuple[int, int]) -> None:
+    client.publish(f"{name}.in", [{"ts": 1_767_261_600_000 + ms, "v": v} for ms, v in rows])
 
 
-def test_an_old_leader_continues_what_a_new_one_has_stored(tmp_path: Path) -> None:
-    with Cluster(
-        tmp_path, sql_settings() | STABLE_LEADER, program=release_binary(RELEASE)
-    ) as cluster:
-        cluster.nodes[1].stop()
-        cluster.nodes[1].program = None
-        cluster.heal()
-        new = Client(cluster.transfer(1))
-        text = counting(new.create_stream("mixed"))
-        status, answer = new.request(
-            "PUT", "queries/%2F/mixed", {"sql": text, "semantics": "flink"}
-        )
-        assert status >= 400
-        assert "cannot be stored yet" in answer["reason"]
-        new.create("mixed", text)
-        assert send_times(new, "mixed", 1, 2, 3, 1001) == [3]
-        new.create("mixed", text + " -- comment")
-        assert send_times(Client(cluster.transfer(2)), "mixed", 1002, 2001) == [3, 2]
-        assert send_times(Client(cluster.transfer(1)), "mixed", 2002, 3001) == [3, 2, 2]
+def old_broker(tmp_path: Path) -> Broker:
+    broker = Broker(tmp_path / "data", sql_settings(program=release_worker()))
+    broker.program = release_binary()
+    return broker
+
+
+def upgrade(broker: Broker, worker: Path | None = None) -> None:
+    broker.program, broker.settings["sql.program"] = None, worker or sql_binary()
+    broker.restart()
+
+
+def test_a_plain_query_keeps_running_and_windows_wait_for_a_review(tmp_path: Path) -> None:
+    with old_broker(tmp_path) as broker:
+        client = Client(broker)
+        client.create(client.create_stream("plain"), copy(topic("plain"), stream("plain")),
+                      semantics="legacy")
+        client.create(client.create_stream("counting"), counting("counting"), semantics="legacy")
+        client.publish("plain", [{"s": "before"}], "amq.topic")
+        assert send_times(client, "counting", 1, 2, 3, 1001) == [3]
+        exported = client.api("GET", "definitions")
+
+        upgrade(broker, release_worker())
+        client.publish("plain", [{"s": "after"}], "amq.topic")
+        client.wait_caught_up("plain")
+        assert client.read("plain") == [{"s": "before"}, {"s": "after"}]
+        assert client.query("counting")["state"] == "paused"
+        assert "TUMBLE" in cli(client, "queries", "show", "counting").stdout
+        client.publish("counting", [{"ts": 1_767_261_601_002}], "amq.topic")
+        client.resume("counting")
+        assert "too old" in client.wait("counting", lambda it: it["error"])["error"]["message"]
+
+        upgrade(broker)
+        assert send_times(client, "counting", 1003, 2001) == [3, 3]
+        client.api("POST", "definitions", exported)
+        assert send_times(client, "counting", 2002, 3001) == [3, 3, 2]
+
+
+def test_retention_waits_and_an_average_continues(tmp_path: Path) -> None:
+    with old_broker(tmp_path) as broker:
+        client = Client(broker)
+        limits = {"x-queue-type": "stream", "x-max-length-bytes": 20_000}
+        client.api("PUT", "queues/%2F/mean.in", {"durable": True, "arguments": limits})
+        client.create(client.create_stream("mean"), with_values("mean", AVERAGE), semantics="legacy")
+        send_values(client, "mean", (1, 5_000), (2, 5_001))
+        client.wait_caught_up("mean")
+
+        upgrade(broker)
+        assert "the function AVG" in client.query("mean")["error"]["message"]
+        send_values(client, "mean", *[(3, 0)] * 1_998, (1_001, 0))
+        # The stream would be trimmed after a second, also under a new leader.
+        for _ in range(2):
+            with pytest.raises(AssertionError, match="not within"):
+                client.wait("mean", lambda it: it["overtaken"], within_s=2)
+            broker.restart()
+        client.resume("mean")
+        assert client.wait_caught_up("mean")["counts"]["missed"] == 0
+        assert client.read("mean") == [{"n": 5.0}]
+        client.wait("mean", lambda _: client.length("mean.in") < 2_000)
+
+
+def test_state_that_cannot_be_converted_needs_a_confirmation(tmp_path: Path) -> None:
+    text = with_values("sums", AVERAGE.replace("AVG(v)", "SUM(v + 1) * SUM(v + 2)"))
+    with old_broker(tmp_path) as broker:
+        client = Client(broker)
+        client.create_stream("sums.in")
+        client.create(client.create_stream("sums"), text, semantics="legacy")
+        send_values(client, "sums", (1, 100))
+        client.wait_caught_up("sums")
+
+        upgrade(broker)
+        client.resume("sums")
+        assert "--discard-state" in wait_error(client, "sums")
+        send_values(client, "sums", (2, 1), (1_001, 0))
+        assert "open windows" in refusal(client, 409, "sums", text + ", window_time")
+        client.create("sums", text, discard_state=True)
+        client.wait_caught_up("sums", may_fail=True)
+        assert client.read("sums") == [{"n": 6.0}]
+
+
+def test_release_0_5_runs_a_converted_definition_without_discarding_state(tmp_path: Path) -> None:
+    """Its leader sees such a definition after a change of leader in a cluster that is upgraded."""
+    with old_broker(tmp_path) as broker:
+        client = Client(broker)
+        client.create(client.create_stream("plain"), copy(topic("plain"), stream("plain")),
+                      semantics="legacy")
+        client.create(client.create_stream("counting"), counting("counting"), semantics="legacy")
+        client.publish("plain", [{"s": "before"}], "amq.topic")
+        client.wait_caught_up("plain")
+        assert send_times(client, "counting", 1, 2) == []
+        parameters = client.api("GET", "definitions")["parameters"]
+        for parameter in parameters:
+            parameter["value"]["semantics"] = "flink"
+        client.api("POST", "definitions", {"parameters": parameters})
+        client.publish("plain", [{"s": "after"}], "amq.topic")
+        client.wait_caught_up("plain")
+        assert client.read("plain") == [{"s": "before"}, {"s": "after"}]
+        assert "open windows" in wait_error(client, "counting")
+
+        upgrade(broker)
+        assert send_times(client, "counting", 3, 1001) == [3]

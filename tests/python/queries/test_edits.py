@@ -14,12 +14,14 @@ def test_layout_keeps_the_state_and_other_changes_keep_the_watermark(sql: Client
     assert send_times(sql, name, 1, 2, 3, 1001) == [3]
     sql.create(name, "-- per second\n" + text.replace(" FROM", "\n  FROM") + ";\n")
     assert send_times(sql, name, 1002, 2001) == [3, 2]
-    assert "open windows" in refusal(sql, 409, name, text, semantics="legacy")
-    options = "--replace", "--discard-state", "--semantics", "legacy"
+    assert "omit this setting" in refusal(sql, 400, name, text, semantics="legacy")
+    text = text.replace("COUNT(*)", "COUNT(ts)")
+    assert "open windows" in refusal(sql, 409, name, text)
+    options = "--replace", "--discard-state", "--semantics", "flink"
     assert cli(sql, "queries", "create", name, "-", *options, text=text).returncode == 0
     assert send_times(sql, name, 4, 2002, 3001) == [3, 2, 1]
     query = sql.query(sql.create(name, text))
-    assert (query["semantics"], query["counts"]["late"]) == ("legacy", 1)
+    assert (query["semantics"], query["counts"]["late"]) == ("flink", 1)
 
 
 def test_unread_messages_are_kept_or_their_loss_is_confirmed(sql: Client) -> None:
@@ -136,3 +138,17 @@ def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> N
     assert "open windows" in refusal(sql, 409, name, text("('a', 1.5)"))
     sql.create(name, text("('a', 10), ('longer', 90)"))
     assert send_times(sql, name, 3, 1001) == [102]
+
+
+def test_an_imported_legacy_query_waits_for_a_review_once(sql: Client) -> None:
+    name = sql.create_stream("imported")
+    value = {"sql": count_per_second(topic(name), stream(name)), "owner": "guest", "paused": False}
+    export = {"parameters": [{"vhost": "/", "component": "query", "name": name, "value": value}]}
+    sql.api("POST", "definitions", export)
+    query = sql.wait(name, lambda query: query["inputs"] and query["inputs"][0]["lag"] == 0)
+    assert (query["state"], "TUMBLE" in query["error"]["message"]) == ("paused", True)
+    sql.publish(name, [{"ts": 1_767_261_600_000}], "amq.topic")
+    sql.resume(name)
+    assert send_times(sql, name, 1) == []
+    sql.api("POST", "definitions", export)
+    assert send_times(sql, name, 2, 1001) == [3]

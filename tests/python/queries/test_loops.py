@@ -20,15 +20,14 @@ def test_loops_are_refused_and_chains_are_not(sql: Client) -> None:
     own = copy(topic("loop/#"), topic("loop/alerts"))
     assert "feedback loop" in refusal(sql, 400, "loop", own)
     assert "feedback loop" in sql.api("POST", "query-checks/%2F", {"sql": own})["warning"]
-    sql.create("loop", own, semantics="legacy", paused=True)
 
     partitions = sql.create_super_stream("chain.end", 2)
     chain = copy(topic("chain"), stream(sql.create_stream("chain.middle")))
     chain += ";" + table("e", "s STRING", "chain.end") + "INSERT INTO e SELECT s FROM o"
     sql.create("chain", chain, paused=True)
-    for source, semantics in (partitions[1], "flink"), ("chain.rejected", "legacy"):
+    for source in partitions[1], "chain.rejected":
         back = copy(stream(source), topic("chain"))
-        assert "through query 'chain'" in refusal(sql, 400, "back", back, semantics=semantics)
+        assert "through query 'chain'" in refusal(sql, 400, "back", back)
 
 
 def test_a_later_binding_stops_the_query_without_loss(sql: Client) -> None:

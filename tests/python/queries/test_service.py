@@ -235,7 +235,7 @@ def test_definitions_are_imported_without_a_worker_and_the_error_says_how_to_get
         assert (query["state"], query["error"]["message"]) == ("waiting", answer["reason"])
         assert (query["owner"], query["memory_limit_bytes"]) == ("guest", 64 << 20)
         assert client.query("ownerless")["state"] == "paused"
-        assert (query["semantics"], client.query("ownerless")["semantics"]) == ("flink", "legacy")
+        assert (query["semantics"], client.query("ownerless")["semantics"]) == ("flink", "flink")
 
         program.symlink_to(sql_settings()["sql.program"])
         client.resume("ownerless")

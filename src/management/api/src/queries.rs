@@ -1,9 +1,10 @@
 //! Continuous SQL queries, their checks and previews, and SQL workers.
 
 use std::fmt;
+use std::str::FromStr;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Value, json};
 
 use crate::common::ErrorResponse;
@@ -25,7 +26,7 @@ pub struct PutQuery {
     pub paused: Option<bool>,
     /// Whose permissions it has; only administrators may name another user.
     pub owner: Option<String>,
-    /// For a new query, by default `flink` if the behaviour flag `sql-semantics` is enabled.
+    /// Can only be `flink`, which is the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub semantics: Option<QuerySemantics>,
     /// Allow the change to discard open windows and joins, or the position in a source.
@@ -37,19 +38,31 @@ pub struct PutQuery {
 }
 
 /// How SQL is evaluated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum QuerySemantics {
-    /// As before release 0.4.0.
-    #[default]
-    Legacy,
     /// Flink's result, or an error.
+    #[default]
     Flink,
 }
 
-impl QuerySemantics {
-    pub fn is_legacy(&self) -> bool {
-        *self == QuerySemantics::Legacy
+impl FromStr for QuerySemantics {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        if name == "flink" {
+            return Ok(QuerySemantics::Flink);
+        }
+        Err(format!(
+            "the semantics '{name}' are not supported: every query has Flink's semantics, so omit \
+             this setting and check the query's results with a preview"
+        ))
+    }
+}
+
+impl<'de> Deserialize<'de> for QuerySemantics {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 
@@ -96,7 +109,7 @@ impl fmt::Display for QueryLosses {
 pub struct QuerySql {
     /// The statements of a query, which may end in a SELECT.
     pub sql: String,
-    /// By default those of a new query.
+    /// Can only be `flink`, which is the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub semantics: Option<QuerySemantics>,
 }
@@ -133,7 +146,8 @@ pub struct QueryStatus {
     pub vhost: String,
     pub name: String,
     pub sql: String,
-    #[serde(default)]
+    // A leader with release 0.5 can still answer `legacy`.
+    #[serde(skip_deserializing)]
     pub semantics: QuerySemantics,
     /// Whose permissions it has.
     pub owner: Option<String>,
@@ -142,7 +156,7 @@ pub struct QueryStatus {
     /// The limit in effect.
     pub memory_limit_bytes: u64,
     pub state: QueryState,
-    /// Why it has failed, or why there is no worker.
+    /// Why it has failed, why there is no worker, or why an upgrade has paused it.
     pub error: Option<QueryProblem>,
     /// The name of its worker.
     pub worker: Option<String>,
@@ -151,7 +165,6 @@ pub struct QueryStatus {
     /// Records of all inputs that are not committed, and results that wait for room in a target.
     pub lag: u64,
     /// While it does not run: unread records that retention has removed, and that become `missed`.
-    #[serde(default)]
     pub overtaken: u64,
     /// The watermark of the last commit.
     pub watermark_ms: Option<i64>,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use isthmus_api::common::Object;
 use isthmus_api::queries::{
     PutQuery, QueryCheck, QueryColumn, QueryEndpoint, QueryInput, QueryOutput, QueryPreview,
@@ -85,24 +85,14 @@ struct Named {
 struct Script {
     /// A file with the SQL, or - for standard input
     file: PathBuf,
-    /// How the SQL is evaluated; by default unchanged, or as the behaviour flag sql-semantics says
+    /// How the SQL is evaluated; can only be flink, which is the default
     #[arg(long)]
-    semantics: Option<Semantics>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Semantics {
-    Flink,
-    Legacy,
+    semantics: Option<QuerySemantics>,
 }
 
 impl Script {
     fn read(&self) -> Result<QuerySql, ManageError> {
-        let semantics = self.semantics.map(|semantics| match semantics {
-            Semantics::Flink => QuerySemantics::Flink,
-            Semantics::Legacy => QuerySemantics::Legacy,
-        });
-        Ok(QuerySql { sql: read_text(&self.file)?, semantics })
+        Ok(QuerySql { sql: read_text(&self.file)?, semantics: self.semantics })
     }
 }
 
@@ -234,13 +224,13 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     line("vhost", cell(&query.vhost));
     line("name", cell(&query.name));
     line("state", cell(&query.state));
-    line("semantics", cell(&query.semantics));
     line("owner", cell(&query.owner));
     line("worker", cell(&query.worker));
     line("restarts", cell(&query.restarts));
     line("lag", cell(&query.lag));
     line("overtaken", cell(&query.overtaken));
-    line("error", cell(&query.error.as_ref().map(|error| &error.message)));
+    let label = if query.state == QueryState::Paused { "reason" } else { "error" };
+    line(label, cell(&query.error.as_ref().map(|error| &error.message)));
     line("watermark", cell(&query.watermark_ms.and_then(time_ago)));
     if let Some(stall) = &query.watermark_held_by {
         line("held back by", printable(&stall.to_string()));

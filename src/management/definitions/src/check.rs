@@ -508,13 +508,22 @@ impl Checker {
                 parameter::check_component(component).map_err(|error| {
                     LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
                 })?;
-                let is_query = component == query::COMPONENT;
-                if is_query && let Err(error) = query::Query::read(name, &value) {
-                    let why = error.to_string();
-                    return Err(LeftOut::new(SECTION, entry, LeftOutCode::Invalid, why, CORRECT));
-                }
                 let key = SettingKey::parameter(vhost, component, name);
                 let before = self.existing.parameters.get(&key);
+                if component == query::COMPONENT {
+                    let table = query::import(name, value, before.map(|table| &**table));
+                    let table = table.map_err(|error| {
+                        LeftOut::new(
+                            SECTION,
+                            entry,
+                            LeftOutCode::Invalid,
+                            error.to_string(),
+                            CORRECT,
+                        )
+                    })?;
+                    let set = |table| ManageOp::Set { key, value: Some(Arc::new(table)) };
+                    return Ok(table.map(set).map(Change::Manage));
+                }
                 let is_same = before.is_some_and(|table| parameter::value_of(table) == value);
                 let is_link =
                     component == parameter::BRIDGE_COMPONENT || parameter::is_federation(component);
@@ -525,7 +534,7 @@ impl Checker {
                     self.left_out.extend(unsupported::parameter(component, entry));
                 }
                 // Storing the value would remove the owner, and so pause what is running.
-                if is_edit || is_same && (is_link || is_query) {
+                if is_edit || is_same && is_link {
                     return Ok(None);
                 }
                 let value = Some(Arc::new(parameter::table(value)));

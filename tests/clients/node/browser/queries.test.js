@@ -82,14 +82,16 @@ test('it is shown, paused, changed and deleted', async () => {
   await open(page, 'queries?tab=workers')
   await row('started by the broker').waitFor()
   await open(page, `${OWN}/edit`)
-  assert.equal(await page.getByLabel('Semantics').inputValue(), 'flink')
-  await page.getByLabel('Semantics').selectOption('legacy')
   await press('Save')
   await dialog.getByText('its open windows and joins').waitFor()
   await press('Discard and save')
   await press('Resume')
   assert.equal((await s.api('GET', OWN)).sql, changed)
-  await page.getByText('Legacy', { exact: true }).waitFor()
+
+  const value = { sql: changed.replace('MAX(', 'AVG('), semantics: 'legacy' }
+  await s.api('POST', 'definitions', { parameters: [{ vhost: '/', component: 'query', name: MARKUP, value }] })
+  await page.getByText('Paused since the upgrade').waitFor()
+  await page.getByText('the function AVG').waitFor()
 
   await press('Delete query')
   await dialog.getByRole('textbox').fill(MARKUP)

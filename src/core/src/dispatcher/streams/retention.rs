@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use isthmus_model::internal::firehose_buffer;
+use isthmus_model::internal::{KEPT_STREAMS, firehose_buffer};
+use isthmus_model::shards::ShardMap;
 use isthmus_model::stream::sequence_of;
-use isthmus_model::{Sequence, Time};
+use isthmus_model::{Destination, Sequence, SettingKey, SettingKind, Time, Value};
 
 use super::deliver::Held;
 use super::{Stream, StreamManager, log_change};
+use crate::Ledger;
 use crate::dispatcher::queues::QueueEffect;
 use crate::stream::{FIREHOSE_OFFSET_PREFIX, Found, Requester, StreamChange, StreamRead, Target};
 
@@ -42,6 +44,29 @@ pub(super) fn kept_for(stream: &str) -> Option<Box<str>> {
     Some(format!("{FIREHOSE_OFFSET_PREFIX}{name}").into())
 }
 
+/// Whether a service has suspended the retention of a stream, or of its super stream.
+fn is_kept(ledger: &Ledger, held: Held<'_>) -> bool {
+    let (vhost, stream, settings) = (&*held.queue.vhost, &held.queue.def.name, ledger.settings());
+    let has_partition = |name: &str| {
+        let shards = settings.get(&SettingKey::of_vhost(SettingKind::ShardMap, vhost, name));
+        let mut bindings = ledger.topology().bindings_from(vhost, name).into_iter().flatten();
+        match shards.and_then(|table| ShardMap::from_table(table)) {
+            Some(map) => map.shards.iter().any(|shard| shard.stream == *stream),
+            None => {
+                bindings.any(|it| matches!(&it.destination, Destination::Queue(to) if to == stream))
+            }
+        }
+    };
+    let mut all = settings.starting_at(SettingKey::of_vhost(SettingKind::Progress, vhost, ""));
+    all.any(|(_, progress)| match progress.get(KEPT_STREAMS) {
+        Some(Value::List(names)) => names
+            .iter()
+            .filter_map(Value::as_str)
+            .any(|name| name == &**stream || has_partition(name)),
+        _ => false,
+    })
+}
+
 impl Stream {
     /// The first message that retention must keep.
     fn trim_limit(&self) -> Sequence {
@@ -57,7 +82,7 @@ impl Stream {
 
 impl StreamManager<'_> {
     /// Begins a trim if one is due, or sets a timer for it.
-    pub(super) fn enforce_retention(&mut self, held: Held<'_>) {
+    pub(super) fn enforce_retention(&mut self, ledger: &Ledger, held: Held<'_>) {
         let Some(stream) = self.queues.stream_mut(held.id) else { return };
         let (now, options, limit) = (self.turn.clock.log, stream.options, stream.trim_limit());
         if limit <= stream.first {
@@ -79,6 +104,10 @@ impl StreamManager<'_> {
         };
         if now < due {
             return self.queues.serve_by(held.id, due);
+        }
+        if is_kept(ledger, held) {
+            stream.trimming = Trimming::Waiting { until: now + GRACE, bytes };
+            return self.queues.serve_by(held.id, now + GRACE);
         }
         stream.trimming = Trimming::Busy;
         let target = Target {

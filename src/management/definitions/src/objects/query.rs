@@ -3,13 +3,19 @@
 use std::ops::RangeInclusive;
 
 use isthmus_api::queries::QuerySemantics;
+use isthmus_model::{Table, Value as Field};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::parameter;
 use crate::Error;
 
 /// The component of the parameters that define queries.
 pub const COMPONENT: &str = "query";
+
+/// The field with the reason why an upgrade has paused a query, until somebody resumes it. It is
+/// stored beside the value, in which release 0.5 accepts no unknown field.
+pub const REVIEW: &str = "review";
 
 /// The longest SQL text, in bytes.
 pub const SQL_BYTES_MAX: usize = 64 << 10;
@@ -26,8 +32,8 @@ const NAME_BYTES_MAX: usize = 200;
 pub struct Query {
     /// Its statements.
     pub sql: String,
-    /// Left out if legacy, so that older releases can read the query.
-    #[serde(default, skip_serializing_if = "QuerySemantics::is_legacy")]
+    /// Always stored and exported, because release 0.5 assumes the legacy semantics without it.
+    #[serde(default)]
     pub semantics: QuerySemantics,
     /// Whose permissions it has. Without an owner it is paused until somebody resumes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,6 +83,31 @@ impl Query {
     }
 }
 
+/// The parameter to store for the imported query `name`; `None` if `before` stays as it is.
+///
+/// The conversion of an old query adds [`REVIEW`] to its `value`. Importing the same SQL again
+/// neither starts nor ends a review, because a definitions file is imported at every start.
+///
+/// # Errors
+/// If the name or a field is invalid.
+pub fn import(
+    name: &str,
+    mut value: Value,
+    before: Option<&Table>,
+) -> Result<Option<Table>, Error> {
+    let asked = value.as_object_mut().and_then(|fields| fields.remove(REVIEW));
+    let mut query = Query::read(name, &value)?;
+    let old = before.and_then(|table| Query::read(name, &parameter::value_of(table)).ok());
+    let review = match before.filter(|_| old.as_ref().is_some_and(|old| old.sql == query.sql)) {
+        Some(table) => table.get(REVIEW).and_then(Field::as_str),
+        None => asked.as_ref().and_then(Value::as_str),
+    };
+    query.paused |= review.is_some();
+    let mut table = parameter::table(serde_json::json!(query));
+    table.0.extend(review.map(|why| (REVIEW.to_owned(), Field::String(why.to_owned()))));
+    Ok((old != Some(query)).then_some(table))
+}
+
 /// Checks the length of SQL text.
 ///
 /// # Errors
@@ -89,4 +120,36 @@ pub fn check_sql(sql: &str) -> Result<(), String> {
         return Err(format!("the SQL exceeds {} KiB; split the query", SQL_BYTES_MAX >> 10));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn imported(value: &Value, before: Option<&Table>) -> Option<Table> {
+        import("q", value.clone(), before).expect("valid")
+    }
+
+    #[test]
+    fn importing_the_same_sql_neither_starts_nor_ends_a_review() {
+        let (old, new) = (json!({"sql": "a", REVIEW: "why"}), json!({"sql": "a"}));
+        let waiting = imported(&old, None).expect("new");
+        let value = json!({"sql": "a", "semantics": "flink", "paused": true});
+        assert_eq!(parameter::value_of(&waiting), value);
+        assert_eq!(waiting.get(REVIEW).and_then(Field::as_str), Some("why"));
+        let resumed = imported(&new, None).expect("new");
+        for (value, before) in [(&old, &waiting), (&new, &waiting), (&old, &resumed)] {
+            assert_eq!(imported(value, Some(before)), None);
+        }
+        let edited = imported(&json!({"sql": "b"}), Some(&waiting)).expect("changed");
+        assert!(edited.get(REVIEW).is_none() && parameter::value_of(&edited)["paused"] == false);
+    }
+
+    #[test]
+    fn other_semantics_are_refused() {
+        let error = Query::read("q", &json!({"sql": "a", "semantics": "legacy"})).expect_err("old");
+        assert!(error.to_string().contains("omit this setting"), "{error}");
+    }
 }

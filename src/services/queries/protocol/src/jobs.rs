@@ -16,9 +16,11 @@ pub struct Poll {
     pub name: String,
     /// How many queries it runs at most. Checks and previews do not count.
     pub queries_max: u32,
-    /// It obeys [`Job::semantics`]. Older workers get only legacy jobs.
-    #[serde(default)]
+    /// Always true. A broker of release 0.5 gives a worker without it no jobs with Flink's semantics.
     pub knows_semantics: bool,
+    /// It obeys [`Opened::has_legacy_state`](crate::Opened::has_legacy_state), unlike release 0.5.
+    #[serde(default)]
+    pub converts_state: bool,
     /// The tokens of the jobs that it has started, and not reported as ended.
     pub running: Vec<String>,
     /// Jobs whose process has ended. The worker repeats them until a poll succeeds.
@@ -58,19 +60,18 @@ pub struct Job {
     pub sql: String,
     /// The most memory that its process may allocate.
     pub memory_limit_bytes: u64,
-    /// How the SQL is evaluated.
-    #[serde(default)]
+    /// A worker of release 0.5 assumes the legacy semantics without it.
     pub semantics: Semantics,
 }
 
-/// How a query's SQL is evaluated. A query keeps its semantics until its user changes them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
+/// The semantics of a job or of its state, as release 0.5 names them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Semantics {
-    /// As documented before 0.4.0: functions and casts are DataFusion's.
+    /// DataFusion's functions and casts. Such state is converted, and such a job is refused.
     #[default]
     Legacy,
-    /// Flink's result or an error, and watermarks never pass the arrival time.
+    /// Flink's result or an error.
     Flink,
 }
 

@@ -18,7 +18,7 @@
 //! After 429 nothing has happened, and the request is repeated. Any other error ends the job; its
 //! successor starts from the last commit.
 //!
-//! Brokers and workers are upgraded separately, so new fields have defaults.
+//! Brokers and workers are upgraded separately, so fields that release 0.5 lacks have defaults.
 
 pub mod frame;
 mod jobs;

@@ -39,7 +39,7 @@ pub struct Output {
     pub format: Format,
     /// The columns of a result's body.
     pub columns: Vec<Column>,
-    /// Whether a column sets the keys of its results; `None` from older workers.
+    /// Whether a column sets the keys of its results; `None` in a plan that an earlier release stored.
     pub has_key: Option<bool>,
     /// The unbounded inputs that its statement reads; `None` stands for all inputs.
     pub inputs: Option<Vec<usize>>,

@@ -14,8 +14,10 @@ pub struct Opened {
     pub positions: Vec<Position>,
     /// The length of the committed state; 0 if there is none, or the SQL has changed since.
     pub state_bytes: u64,
-    /// The committed event-time watermark of each input. It outlasts a change of the SQL.
+    /// The state was written with the legacy semantics. It stays so until a commit replaces it.
     #[serde(default)]
+    pub has_legacy_state: bool,
+    /// The committed event-time watermark of each input. It outlasts a change of the SQL.
     pub watermarks: Vec<Option<i64>>,
     /// As [`Job::memory_limit_bytes`](crate::Job::memory_limit_bytes).
     pub memory_limit_bytes: Option<u64>,
@@ -56,14 +58,13 @@ pub struct Read {
     /// About how many bytes to return, shared fairly by the partitions; at least one record.
     pub bytes_max: u64,
     /// One for each input.
-    #[serde(default)]
     pub needs: Vec<Needs>,
 }
 
 /// What an input needs of its messages beside time, key and body.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub struct Needs {
-    /// The records of a KPL aggregate instead of the aggregate.
+    /// The records of a KPL aggregate instead of the aggregate. Release 0.5 does not always ask.
     pub unpacking: bool,
     /// [`Metadata::client_id`] and [`Metadata::user`].
     pub publisher: bool,
@@ -116,17 +117,14 @@ pub struct Partition {
     /// How many messages it has in the tail. Their offsets have no gaps.
     pub count: u64,
     /// The number of records of each unpacked message, by its offset. Any other is one record.
-    #[serde(default)]
     pub unpacked: BTreeMap<u64, usize>,
     /// One for each message, if its input [needs](Needs) any.
-    #[serde(default)]
     pub metadata: Vec<Metadata>,
     /// The offset that the next record to arrive gets.
     pub end: u64,
     /// No more records will arrive.
     pub is_closed: bool,
     /// It is a shard whose parents have not been read to their end.
-    #[serde(default)]
     pub waits_for_parents: bool,
     /// Set if a query writes to it. The results of one commit have the same arrival time.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -176,13 +174,10 @@ pub struct Commit {
     /// All inputs are bounded and have been read, and these are the last results.
     pub is_finished: bool,
     /// The event-time watermark of each input.
-    #[serde(default)]
     pub watermarks: Vec<Option<i64>>,
     /// How many results remain in the state.
-    #[serde(default)]
     pub unsent: u64,
-    /// The job understands [`Shrink`].
-    #[serde(default)]
+    /// It has results, so the broker may answer with [`Shrink`].
     pub can_shrink: bool,
     /// All records that entered the pipeline before this Unix time are processed and committed.
     pub complete_ms: Option<u64>,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_api::queries::QuerySemantics;
 use isthmus_query_protocol::Problem;
 use tokio::time::Instant;
 
@@ -29,7 +28,7 @@ pub(crate) type WorkerId = (Option<Arc<str>>, String);
 pub(crate) struct Worker {
     pub(crate) name: String,
     pub(crate) queries_max: u32,
-    pub(crate) knows_semantics: bool,
+    pub(crate) converts_state: bool,
     pub(crate) seen: Instant,
     pub(crate) seen_ms: u64,
     /// The tokens of its jobs.
@@ -38,8 +37,8 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn runs(&self, semantics: QuerySemantics) -> bool {
-        self.knows_semantics || semantics.is_legacy()
+    pub(crate) fn runs(&self, has_legacy_state: bool) -> bool {
+        self.converts_state || !has_legacy_state
     }
 
     fn room(&self) -> usize {
@@ -93,15 +92,13 @@ impl Board {
     /// The responsive worker with the lowest `load`, which is `None` for one that is full.
     fn least_loaded(
         &mut self,
-        semantics: QuerySemantics,
+        has_legacy_state: bool,
         load: impl Fn(&Worker) -> Option<usize>,
     ) -> Option<(&WorkerId, &mut Worker)> {
         let able = self.workers.iter_mut().filter(|(_, it)| it.seen.elapsed() < SILENT_AFTER);
-        let able = able.filter(|(_, it)| it.runs(semantics));
-        // Older workers lack newer syntax. On a tie the broker's own machine is spared.
-        let loads = able.filter_map(|(id, it)| {
-            Some(((!it.knows_semantics, load(it)?, id.0.is_none()), (id, it)))
-        });
+        let able = able.filter(|(_, it)| it.runs(has_legacy_state));
+        // On a tie the broker's own machine is spared.
+        let loads = able.filter_map(|(id, it)| Some(((load(it)?, id.0.is_none()), (id, it))));
         loads.min_by_key(|(load, _)| *load).map(|(_, worker)| worker)
     }
 }
@@ -180,9 +177,9 @@ impl Term {
     fn assign_trials(&self, board: &mut Board) -> bool {
         let waiting = board.jobs.values().filter(|(_, worker)| worker.is_none());
         for job in waiting.map(|(job, _)| Arc::clone(job)).collect::<Vec<_>>() {
-            let (token, semantics) = (job.token.clone(), job.definition.semantics);
+            let token = job.token.clone();
             let load = |worker: &Worker| Some(worker.trials.len());
-            let Some((id, worker)) = board.least_loaded(semantics, load) else { continue };
+            let Some((id, worker)) = board.least_loaded(false, load) else { continue };
             worker.trials.push(token.clone());
             let id = id.clone();
             board.jobs.entry(token).and_modify(|(_, worker)| *worker = Some(id));
@@ -226,7 +223,8 @@ impl Term {
             return true;
         }
         let load = |it: &Worker| (it.room() > 0).then_some(it.queries.len());
-        let Some((id, worker)) = board.least_loaded(stored.definition.semantics, load) else {
+        let has_legacy_state = self.has_legacy_state(&query.key, &live);
+        let Some((id, worker)) = board.least_loaded(has_legacy_state, load) else {
             return true;
         };
         let job = Arc::new(Job::of_query(self, query, &stored.definition));

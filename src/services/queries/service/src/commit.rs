@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isthmus_broker::Client;
 use isthmus_model::stream::{Offset, StreamOp};
-use isthmus_query_protocol::{Commit, Counts, Position, Shrink, Stall};
+use isthmus_query_protocol::{Commit, Counts, Position, Semantics, Shrink, Stall};
 
 use crate::Error;
 use crate::job::{Job, Run};
@@ -75,10 +75,7 @@ impl Job {
             let is_current = live.job.as_ref() == Some(&self.token);
             match attempt? {
                 Attempt::Stored(counts) => live.counts.add(&counts),
-                // Older releases cannot restore the state of a commit that has shrunk.
-                Attempt::NoRoom { results: results @ 1.., .. }
-                    if commit.can_shrink && term.has_format_5() =>
-                {
+                Attempt::NoRoom { results: results @ 1.., .. } if commit.can_shrink => {
                     return Ok(Some(Shrink { results }));
                 }
                 Attempt::NoRoom { why, .. } => {
@@ -92,6 +89,9 @@ impl Job {
             if is_current {
                 live.forget_failures();
             }
+        }
+        if run.has_caught_up(commit) {
+            locked.release_input().await?;
         }
         run.trim_buffers(&commit.positions).await;
         Ok(None)
@@ -158,9 +158,7 @@ impl Run {
         old: &Checkpoint,
         commit: &Commit,
     ) -> Result<Checkpoint, Error> {
-        // Older workers report only the lowest watermark.
-        let reported =
-            |at: usize| commit.watermarks.get(at).copied().unwrap_or(commit.watermark_ms);
+        let reported = |at: usize| commit.watermarks.get(at).copied().flatten();
         let watermarks = self.sources.iter().enumerate().filter_map(|(at, source)| {
             Some((source.id.clone(), reported(at).max(old.watermarks.get(&source.id).copied())?))
         });
@@ -169,7 +167,7 @@ impl Run {
             sql: old.sql.clone(),
             fingerprint: old.fingerprint.clone(),
             state_fingerprint: old.state_fingerprint.clone(),
-            semantics: old.semantics,
+            semantics: if commit.replaces_state { Semantics::Flink } else { old.semantics },
             former: old.former.clone(),
             complete_ms: commit.complete_ms.unwrap_or(0).max(old.complete_ms),
             delays: old.delays_after(commit, now_ms),

@@ -4,18 +4,11 @@
 
 use isthmus_api::queries::{
     QueryColumn, QueryConnector, QueryCounts, QueryEndpoint, QueryInput, QueryOutput, QueryProblem,
-    QuerySemantics, QueryStall, QueryStart,
+    QueryStall, QueryStart,
 };
 use isthmus_query_protocol::{
-    Column, Counts, Endpoint, Format, Input, Output, Problem, Semantics, Stall, Start,
+    Column, Counts, Endpoint, Format, Input, Output, Problem, Stall, Start,
 };
-
-pub(crate) fn semantics(semantics: QuerySemantics) -> Semantics {
-    match semantics {
-        QuerySemantics::Legacy => Semantics::Legacy,
-        QuerySemantics::Flink => Semantics::Flink,
-    }
-}
 
 pub(crate) fn counts(counts: Counts) -> QueryCounts {
     let Counts { read, written, late, unreadable, failed, missed } = counts;

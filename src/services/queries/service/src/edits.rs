@@ -1,11 +1,10 @@
-//! What a change of a query's SQL or semantics keeps, and what it may discard only if confirmed.
+//! What a change of a query's SQL keeps, and what it may discard only if confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_api::queries::QueryLosses;
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_model::Behaviour;
 use isthmus_model::stream::Offset;
 use isthmus_query_protocol::{Endpoint, Input, Output, Plan, Start};
 
@@ -64,36 +63,36 @@ impl Progress {
                 *id = old.iter().position(|it| fits(new, &it.input)).map(|at| old.remove(at).id);
             }
         };
-        // An older leader derives the ids from the sources and their order.
-        let stores_ids = term.has_format_5();
         let is_same = |new: &Input, old: &Input| origin(new) == origin(old);
         // Two tables on one source can have different positions and watermarks.
-        inherit(&|new, old| {
-            stores_ids && new.table == old.table && (is_same(new, old) || widens(new, old))
-        });
+        inherit(&|new, old| new.table == old.table && (is_same(new, old) || widens(new, old)));
         inherit(&is_same);
-        inherit(&|new, old| stores_ids && widens(new, old));
+        inherit(&widens);
         let mut ids = Vec::new();
         for (new, kept) in plan.inputs.iter().zip(kept) {
             let id = kept.unwrap_or_else(|| new_id(new, &taken));
             taken.push(id.clone());
             ids.push(id);
         }
-        Progress { sql: digest(sql), plan: plan.clone(), ids }
+        Progress { sql: digest(sql), plan: plan.clone(), ids, kept: self.kept.clone() }
     }
 }
 
 impl Checkpoint {
     pub(crate) fn is_of(&self, query: &Definition) -> bool {
-        self.semantics == query.semantics && self.sql == digest(&query.sql)
+        self.sql == digest(&query.sql)
     }
 
     /// Whether its state is valid for `query`, whose plan is `plan`.
-    pub(crate) fn suits(&self, query: &Definition, plan: &Plan) -> bool {
+    pub(crate) fn suits(&self, query: &Definition, plan: &Plan, allowed: Allowed) -> bool {
+        // The way out if the state cannot be converted.
+        if allowed.state && self.has_legacy_state(plan) {
+            return false;
+        }
         let is_same = |own: &Option<String>, other: &Option<String>| own.is_some() && own == other;
         let is_equivalent = is_same(&self.fingerprint, &plan.fingerprint)
             || (!self.is_finished && is_same(&self.state_fingerprint, &plan.state_fingerprint));
-        self.is_of(query) || (is_equivalent && self.semantics == query.semantics)
+        self.is_of(query) || is_equivalent
     }
 
     fn former_of(&self, source: &Source) -> Option<&Former> {
@@ -189,7 +188,9 @@ impl Locked<'_> {
         let checkpoint = self.checkpoint().await?;
         // If the two differ, a change was allowed and then interrupted.
         let old = Progress::of(&term.settings(), key).filter(|old| old.sql == checkpoint.sql);
-        let Some(old) = old.filter(|_| !checkpoint.suits(query, plan)) else { return Ok(()) };
+        let Some(old) = old.filter(|_| !checkpoint.suits(query, plan, allowed)) else {
+            return Ok(());
+        };
         let sources = old.changed(term, key, &query.sql, plan).sources(&term.shared.config, key)?;
         let old_sources = old.sources(&term.shared.config, key).unwrap_or_default();
         let removed = old_sources.iter().filter(|old| sources.iter().all(|it| it.id != old.id));
@@ -235,9 +236,7 @@ impl Locked<'_> {
                 "the position of table `{table}`, so records are skipped or read again"
             ));
         }
-        if plan.outputs.len() < old.plan.outputs.len()
-            && term.settings().is_enabled(Behaviour::PipelineDefaults)
-        {
+        if plan.outputs.len() < old.plan.outputs.len() {
             state.extend(dropped(&old_flows, &new_flows).into_iter().map(|(output, source)| {
                 format!(
                     "the position of the removed INSERT INTO `{}` in table `{}`, so it skips \

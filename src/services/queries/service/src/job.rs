@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_broker::Client;
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_model::Behaviour;
 use isthmus_query_protocol::frame::{decode, encode};
 use isthmus_query_protocol::{
     self as protocol, Commit, JobKind, Opened, Plan, Position, Problem, Restore, Restored,
+    Semantics,
 };
 
 use crate::board::Outcome;
@@ -23,7 +23,7 @@ use crate::store::Checkpoint;
 use crate::stored::Progress;
 use crate::term::Term;
 use crate::trials::Trial;
-use crate::{Error, Queries, convert, detached, random_id};
+use crate::{Error, Queries, detached, random_id};
 
 /// The longest message of a worker that is kept.
 const PROBLEM_BYTES_MAX: usize = 4_096;
@@ -40,7 +40,7 @@ pub(crate) struct Job {
     pub(crate) subject: Subject,
     pub(crate) vhost: Arc<str>,
     pub(crate) owner: Owner,
-    /// A trial has only SQL and semantics.
+    /// A trial has only SQL.
     pub(crate) definition: Definition,
     pub(crate) memory_limit_bytes: u64,
     is_opening: AtomicBool,
@@ -53,6 +53,8 @@ pub(crate) struct Run {
     pub(crate) sources: Vec<Source>,
     /// For reading, which goes on during commits.
     pub(crate) client: Client,
+    /// The log time at which it was opened.
+    pub(crate) opened_ms: u64,
     /// The time in the last answer to a read, and the number of reads.
     pub(crate) now_ms: AtomicU64,
     pub(crate) reads: AtomicUsize,
@@ -125,7 +127,7 @@ impl Job {
             Subject::Trial(trial) => (trial.kind, ""),
         };
         protocol::Job {
-            semantics: convert::semantics(self.definition.semantics),
+            semantics: Semantics::Flink,
             token: self.token.clone(),
             kind,
             vhost: self.vhost.to_string(),
@@ -228,6 +230,7 @@ impl Job {
             plan,
             sources,
             client,
+            opened_ms: term.log_time_ms(0),
             now_ms: AtomicU64::new(0),
             reads: AtomicUsize::new(0),
             has_read_records: AtomicBool::new(false),
@@ -239,6 +242,7 @@ impl Job {
         Ok(Opened {
             positions,
             state_bytes: checkpoint.state_bytes,
+            has_legacy_state: checkpoint.has_legacy_state(&run.plan),
             watermarks: watermarks.collect(),
             memory_limit_bytes: Some(self.memory_limit_bytes),
         })
@@ -263,18 +267,17 @@ impl Job {
             ));
         }
         self.owner.check(term, &query.key, plan).await?;
-        term.check_loops(&query.key, self.definition.semantics, plan, false).await?;
-        if term.settings().is_enabled(Behaviour::SqlSemantics) {
-            // An import of definitions changes a query without a confirmation.
-            locked.check_losses(&self.definition, plan, Allowed::default()).await?;
-        }
-        let sources = locked.prepare(&self.definition, plan).await?;
+        term.check_loops(&query.key, plan).await?;
+        // An import of definitions changes a query without a confirmation.
+        locked.check_losses(&self.definition, plan, Allowed::default()).await?;
+        let sources = locked.prepare(&self.definition, plan, Allowed::default()).await?;
         let checkpoint = locked.store()?.checkpoint.clone().unwrap_or_default();
         let mut live = query.live.lock();
         live.is_open = live.job.as_ref() == Some(&self.token);
         drop(live);
-        if checkpoint.is_finished {
-            // The last commit of its predecessor was still in flight when this job was assigned.
+        // The last commit of its predecessor may have been in flight when this job was assigned. A
+        // paused query has a job only to prepare its sources.
+        if checkpoint.is_finished || self.definition.paused {
             term.end_job(&self.token, Outcome::Stopped);
         }
         self.check_valid(term).map(|()| (sources, checkpoint))

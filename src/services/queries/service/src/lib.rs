@@ -11,6 +11,7 @@
 //! | `targets`, `results` | outputs; the results of a commit, and those that are refused |
 //! | `loops`, `routes` | results that would return to their own statement |
 //! | `edits` | what a change of the SQL keeps and discards |
+//! | `converted` | the state and the input of a query that an upgrade has converted |
 //! | `store` | checkpoints and state, committed together with results |
 //! | `manage`, `trials`, `status`, `convert` | what operators do and see; checks and previews |
 
@@ -18,6 +19,7 @@ mod board;
 mod buffers;
 mod commit;
 mod convert;
+mod converted;
 mod edits;
 mod error;
 mod job;
@@ -70,9 +72,8 @@ pub struct Config {
     pub memory_limit_bytes_max: u64,
     /// How many queries the local worker runs, if it can be started.
     pub local_queries_max: u32,
-    /// The size of a delivery stream's backlog at which a query that writes to it waits; `None` to
-    /// follow the behaviour flag.
-    pub firehose_backlog_bytes: Option<u64>,
+    /// The size of a delivery stream's backlog at which a query that writes to it waits.
+    pub firehose_backlog_bytes: u64,
     /// The exchange of MQTT's topics.
     pub topic_exchange: Arc<str>,
     /// Converts a topic to a routing key, or back.

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isthmus_api::queries::QuerySemantics;
 use isthmus_model::{QueueDef, QueueId};
 use isthmus_query_protocol::Plan;
 
@@ -20,17 +19,15 @@ use crate::wiring::{Graph, Member, Samples, Wiring, is_computed};
 
 /// The first member is the query that is checked.
 impl Graph<'_> {
-    /// Describes a loop from the `reached` streams back to an output of the first query, if it
-    /// includes a guarded query.
+    /// Describes a loop from the `reached` streams back to an output of the first query.
     fn find_loop(&self, output: usize, reached: Vec<QueueId>) -> Option<String> {
         let (mut open, mut seen) = (vec![(reached, BTreeSet::from([0]))], BTreeSet::new());
         while let Some((streams, passed)) = open.pop() {
-            let is_guarded = passed.iter().any(|member: &usize| self.members[*member].is_guarded);
             for &statement in streams.iter().filter_map(|it| self.readers.get(it)).flatten() {
-                if statement == (0, output) && is_guarded {
+                if statement == (0, output) {
                     return Some(self.describe(output, &passed));
                 }
-                if seen.insert((statement, is_guarded)) {
+                if seen.insert(statement) {
                     let passed = passed.iter().copied().chain([statement.0]).collect();
                     open.push((self.reached_by(statement), passed));
                 }
@@ -58,32 +55,21 @@ impl Graph<'_> {
 }
 
 impl Term {
-    /// Fails if the query `key` would be in a loop with this plan. New legacy SQL is refused only if
-    /// its loop would stop another query.
-    pub(crate) async fn check_loops(
-        &self,
-        key: &Key,
-        semantics: QuerySemantics,
-        plan: &Plan,
-        is_new_sql: bool,
-    ) -> Result<(), Error> {
-        if semantics.is_legacy() && !is_new_sql {
-            return Ok(());
-        }
+    /// Fails if the query `key` would be in a loop with this plan.
+    pub(crate) async fn check_loops(&self, key: &Key, plan: &Plan) -> Result<(), Error> {
         let others = self.members(&key.vhost, Some(&key.name));
-        self.check_plan(key, plan, !semantics.is_legacy(), others).await
+        self.check_plan(key, plan, others).await
     }
 
     /// The same without other queries, for SQL that may replace any of them.
     pub(crate) async fn check_own_loops(&self, vhost: &str, plan: &Plan) -> Result<(), Error> {
-        self.check_plan(&Key::new(vhost, ""), plan, true, Vec::new()).await
+        self.check_plan(&Key::new(vhost, ""), plan, Vec::new()).await
     }
 
     async fn check_plan(
         &self,
         key: &Key,
         plan: &Plan,
-        is_guarded: bool,
         mut members: Vec<Member>,
     ) -> Result<(), Error> {
         let (config, mut routes) = (&self.shared.config, Routes::of(self, &key.vhost).await?);
@@ -98,7 +84,7 @@ impl Term {
                 .map_err(|error| Error::invalid(error.to_string()).of_table(&source.input.table))?;
         }
         let wiring = Wiring::new(key, sources, plan.outputs.clone());
-        members.insert(0, Member { wiring, samples: Arc::default(), is_guarded, checkpoint: None });
+        members.insert(0, Member { wiring, samples: Arc::default(), checkpoint: None });
         let graph = Graph::new(config, routes, members);
         (0..=plan.outputs.len()).try_for_each(|output| graph.check(output))
     }
@@ -116,21 +102,21 @@ impl Term {
         let others = self.members(&query.key.vhost, Some(&query.key.name));
         let members = std::iter::once(own).chain(others).collect();
         let graph = Graph::new(config, Routes::of(self, &query.key.vhost).await?, members);
-        let Member { wiring, samples, is_guarded, .. } = &graph.members[0];
+        let Member { wiring, samples, .. } = &graph.members[0];
         let mut samples = Samples::clone(samples);
         samples.retain(|(_, stream), _| graph.readers.contains_key(stream));
         for (index, records) in &tail.results {
             let at = index.unwrap_or(wiring.outputs.len() - 1);
             let Some(output) = wiring.outputs.get(at) else { continue };
             if !is_computed(output) {
-                is_guarded.then(|| graph.check(at)).transpose()?;
+                graph.check(at)?;
                 continue;
             }
             let mut verdicts = BTreeMap::new();
             for (number, record) in records {
                 let entry = verdicts.entry(graph.reached(output, record.key));
                 let verdict = entry.or_insert_with_key(|reached| {
-                    let found = graph.find_loop(at, reached.clone()).filter(|_| *is_guarded);
+                    let found = graph.find_loop(at, reached.clone());
                     if found.is_none() {
                         samples.extend(reached.iter().map(|it| ((at, *it), record.key.to_owned())));
                     }

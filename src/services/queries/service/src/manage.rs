@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::queries::PutQuery;
-use isthmus_broker::{Client, FORMAT_4, RestorePause, User};
+use isthmus_broker::{Client, RestorePause, User};
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_model::{CommandError, NOT_YET};
+use isthmus_model::CommandError;
 use isthmus_query_protocol::Plan;
 
 use crate::board::Outcome;
@@ -141,18 +141,16 @@ impl Request {
     fn decide(&self, change: &PutQuery) -> Result<(Option<Stored>, Stored), Error> {
         let (settings, old) = (self.term.settings(), self.current()?);
         let mut new = old.clone().unwrap_or_else(|| Stored {
-            definition: Definition {
-                semantics: self.term.default_semantics(),
-                ..Definition::default()
-            },
+            definition: Definition::default(),
+            review: None,
             started_ms: 0,
             resumed_after: RestorePause::of(&settings),
         });
         let query = &mut new.definition;
         self.choose_owner(query, change.owner.as_deref())?;
-        query.sql = change.sql.clone();
-        query.semantics = change.semantics.unwrap_or(query.semantics);
         query.paused = change.paused.unwrap_or(query.paused);
+        new.review.take_if(|_| !query.paused || query.sql != change.sql);
+        query.sql = change.sql.clone();
         query.memory_limit_bytes = change.memory_limit_bytes.or(query.memory_limit_bytes);
         query.check(&self.key.name).map_err(Error::invalid)?;
         self.term.shared.config.check_memory_limit(query.memory_limit_bytes.unwrap_or(0))?;
@@ -164,10 +162,6 @@ impl Request {
 
     async fn put(&self, change: &PutQuery) -> Result<bool, Error> {
         let (term, key) = (&self.term, &self.key);
-        if term.shared.broker.format().in_use < FORMAT_4 {
-            let why = format!("queries are not available yet: {NOT_YET}");
-            return Err(CommandError::DefinitionNeedsUpgrade(why).into());
-        }
         let query = term.query(key);
         let (before, Stored { definition: checked, .. }) = self.decide(change)?;
         let plan = term.plan(&self.user, &key.vhost, &checked).await?;
@@ -177,12 +171,12 @@ impl Request {
         let (old, new) = self.decide(change)?;
         let definition = &new.definition;
         Owner::of(term, definition).check(term, key, &plan).await?;
-        let is_new_sql = old.as_ref().is_none_or(|old| old.definition.sql != definition.sql);
-        term.check_loops(key, definition.semantics, &plan, is_new_sql).await?;
+        term.check_loops(key, &plan).await?;
+        let allowed = Allowed { state: change.discard_state, backlog: change.discard_backlog };
         let Some(old) = old else {
             locked.clean_up().await?;
             let created = async {
-                locked.prepare(definition, &plan).await?;
+                locked.prepare(definition, &plan, allowed).await?;
                 self.store(Some(&new)).await
             };
             return match created.await {
@@ -208,11 +202,12 @@ impl Request {
             && locked.checkpoint().await?.is_of(&old.definition)
         {
             end_job();
-            locked.prepare(&old.definition, &plan_before).await?;
+            locked.prepare(&old.definition, &plan_before, Allowed::default()).await?;
         }
-        let allowed = Allowed { state: change.discard_state, backlog: change.discard_backlog };
         locked.check_losses(definition, &plan, allowed).await?;
-        let is_prepared = locked.checkpoint().await?.is_of(definition)
+        let checkpoint = locked.checkpoint().await?;
+        let is_prepared = checkpoint.is_of(definition)
+            && checkpoint.suits(definition, &plan, allowed)
             && Progress::of_sql(&term.settings(), key, &definition.sql)
                 .is_some_and(|it| it.plan == plan);
         if new != old {
@@ -220,7 +215,7 @@ impl Request {
         }
         if !is_prepared {
             end_job();
-            locked.prepare(definition, &plan).await?;
+            locked.prepare(definition, &plan, allowed).await?;
             query.live.lock().forget_failures();
         }
         Ok(true)
@@ -246,7 +241,7 @@ impl Request {
         new.definition.paused = paused;
         if !paused {
             self.choose_owner(&mut new.definition, None)?;
-            new.resumed_after = RestorePause::of(&term.settings());
+            (new.resumed_after, new.review) = (RestorePause::of(&term.settings()), None);
             query.live.lock().retry_at = None;
         }
         if new != old { self.store(Some(&new)).await } else { Ok(()) }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use isthmus_broker::{Client, RestorePause};
 use isthmus_definitions::objects::query::Query as Definition;
 use isthmus_model::{CommandError, Table, backoff};
-use isthmus_query_protocol::{Counts, Plan, Problem};
+use isthmus_query_protocol::{Counts, Plan, Problem, Semantics};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
+use crate::edits::Allowed;
 use crate::results::explain;
 use crate::sources::Source;
 use crate::store::{Checkpoint, Store};
@@ -76,7 +77,8 @@ impl Live {
 
     /// Whether it should have a worker.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.stored.as_ref().is_some_and(|it| !it.is_paused(self.restore)) && !self.is_finished()
+        let runs = self.stored.as_ref().is_some_and(|it| !it.is_paused(self.restore));
+        (runs && !self.is_finished()) || self.needs_sources()
     }
 
     /// The order in which queries get a worker: those that have run, then the oldest.
@@ -119,7 +121,10 @@ impl Query {
         match Stored::of(&term.settings(), &self.key) {
             // A job that is open has staged parts, which loading would delete.
             Some(_) if self.live.lock().is_open => {}
-            Some(_) => drop(locked.load().await?),
+            Some(_) => {
+                locked.load().await?;
+                locked.keep_input().await?;
+            }
             None => locked.clean_up().await?,
         }
         let mut live = self.live.lock();
@@ -162,6 +167,7 @@ impl Locked<'_> {
         &mut self,
         definition: &Definition,
         plan: &Plan,
+        allowed: Allowed,
     ) -> Result<Vec<Source>, Error> {
         let Locked { term, query, .. } = *self;
         let (key, shared) = (&query.key, &term.shared);
@@ -188,7 +194,7 @@ impl Locked<'_> {
             watermarks
                 .extend(old.watermark_for(source, &sources).map(|ms| (source.id.clone(), ms)));
         }
-        let is_changed = !old.suits(definition, plan);
+        let is_changed = !old.suits(definition, plan, allowed);
         let mut new = Checkpoint::clone(&old);
         if is_changed {
             let Checkpoint { counts, committed_ms, complete_ms, delays, .. } = new;
@@ -202,7 +208,10 @@ impl Locked<'_> {
             };
         }
         new.former = old.former_beside(&positions);
-        (new.sql, new.semantics, new.positions) = (progress.sql, definition.semantics, positions);
+        (new.sql, new.positions) = (progress.sql, positions);
+        if !new.has_legacy_state(plan) {
+            new.semantics = Semantics::Flink;
+        }
         new.fingerprint = plan.fingerprint.clone().or(new.fingerprint);
         new.state_fingerprint = plan.state_fingerprint.clone().or(new.state_fingerprint);
         if *old != new {
@@ -211,6 +220,7 @@ impl Locked<'_> {
             }
             query.live.lock().checkpoint = store.checkpoint.clone();
         }
+        self.keep_input().await?;
         buffers::delete(&client, unused).await.map(|()| sources)
     }
 

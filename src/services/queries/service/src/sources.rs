@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_broker::topology::is_service_queue;
-use isthmus_broker::{Access, Client, FORMAT_6, Leader, decide};
+use isthmus_broker::{Access, Client, Leader, decide};
 use isthmus_model::internal::firehose_buffer;
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::stream::{self, Offset, StreamDescription};
 use isthmus_model::{
-    Action, BindingDef, CommandError, Destination, NOT_YET, QueueId, Resource, SettingKey,
-    SettingKind, Table, TopologyChange,
+    Action, BindingDef, CommandError, Destination, QueueId, Resource, SettingKey, SettingKind,
+    Table, TopologyChange,
 };
 use isthmus_query_protocol::{Endpoint, Input, Plan, Start};
 
@@ -240,10 +240,6 @@ impl Source {
     ) -> Result<(), Error> {
         if self.delivery_stream().is_some() {
             self.permit(access, &[]).await?;
-            if term.shared.broker.format().in_use < FORMAT_6 {
-                let why = format!("queries cannot read delivery streams yet: {NOT_YET}");
-                return Err(CommandError::DefinitionNeedsUpgrade(why).into());
-            }
         }
         let checked = match &self.binding {
             None => match self.partitions(term, client, vhost).await {

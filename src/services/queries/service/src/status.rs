@@ -52,12 +52,13 @@ impl Queries {
 impl Term {
     async fn status(&self, query: &Query) -> Option<QueryStatus> {
         let key = &query.key;
-        let (semantics, is_waiting) = {
+        let (has_legacy_state, is_waiting) = {
             let live = query.live.lock();
-            (live.stored.as_ref()?.definition.semantics, live.job.is_none() && live.is_wanted())
+            (self.has_legacy_state(key, &live), live.job.is_none() && live.is_wanted())
         };
-        let why = || self.why_no_worker(semantics).or_else(|| self.why_no_room());
+        let why = || self.why_no_worker(has_legacy_state).or_else(|| self.why_no_room());
         let no_worker = is_waiting.then(why).flatten();
+        let problem = |message| Problem { message, ..Problem::default() };
         let (mut status, checkpoint) = {
             let (board, live) = (self.board.lock(), query.live.lock());
             let (stored, at) = (live.stored.as_ref()?, live.checkpoint.clone().unwrap_or_default());
@@ -65,13 +66,10 @@ impl Term {
             let (definition, paused) = (&stored.definition, stored.is_paused(live.restore));
             let (state, error) = match &live.error {
                 _ if live.is_finished() => (QueryState::Finished, None),
-                _ if paused => (QueryState::Paused, None),
+                _ if paused => (QueryState::Paused, self.why_kept(key, stored).map(problem)),
                 Some(error) => (QueryState::Failed, Some(error.clone())),
                 None if live.is_open => (QueryState::Running, None),
-                None => {
-                    let problem = |message| Problem { message, ..Problem::default() };
-                    (QueryState::Waiting, no_worker.map(problem))
-                }
+                None => (QueryState::Waiting, no_worker.map(problem)),
             };
             let default_limit = self.shared.config.memory_limit_bytes;
             let status = QueryStatus {

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_api::queries::QuerySemantics;
 use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
 use isthmus_model::stream::{Offset, StreamOp};
@@ -17,7 +16,7 @@ use isthmus_model::{
     PublishException, QueueDef, RecordAddress, RecordFlags, Reply, Token, TopologyChange,
     TransactOp, TransactionId,
 };
-use isthmus_query_protocol::{Counts, Delay, PART_BYTES_MAX, Stall};
+use isthmus_query_protocol::{Counts, Delay, PART_BYTES_MAX, Semantics, Stall};
 use serde::{Deserialize, Serialize};
 
 use crate::reading::browse;
@@ -39,8 +38,9 @@ pub(crate) struct Checkpoint {
     pub(crate) fingerprint: Option<String>,
     /// See [`isthmus_query_protocol::Plan::state_fingerprint`].
     pub(crate) state_fingerprint: Option<String>,
+    /// Those that the state was written with. Release 0.5 continues only from those of the query.
     #[serde(default)]
-    pub(crate) semantics: QuerySemantics,
+    pub(crate) semantics: Semantics,
     /// The next offsets, by source and partition.
     pub(crate) positions: BTreeMap<String, BTreeMap<String, Offset>>,
     /// The sources that edits have removed, oldest first.

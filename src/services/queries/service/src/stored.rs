@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use isthmus_broker::{RestorePause, Settings};
 use isthmus_definitions::objects::parameter::{self, VALUE};
-use isthmus_definitions::objects::query::{COMPONENT, Query as Definition};
-use isthmus_model::internal::QUERY_STREAM_PREFIX;
+use isthmus_definitions::objects::query::{COMPONENT, Query as Definition, REVIEW};
+use isthmus_model::internal::{KEPT_STREAMS, QUERY_STREAM_PREFIX};
 use isthmus_model::shards::hash_key;
 use isthmus_model::{SettingKey, SettingKind, Table, Value, json};
 use isthmus_query_protocol::Plan;
@@ -100,6 +100,8 @@ pub(crate) struct Stored {
     pub(crate) resumed_after: Option<RestorePause>,
     /// When it was created or resumed; 0 if it was imported. Earlier queries get a worker first.
     pub(crate) started_ms: u64,
+    /// See [`REVIEW`].
+    pub(crate) review: Option<String>,
 }
 
 impl Stored {
@@ -112,6 +114,7 @@ impl Stored {
             definition: Definition::read(&key.name, &json::json(table.get(VALUE)?)).ok()?,
             resumed_after: backup_ms.map(|backup_ms| RestorePause { backup_ms }),
             started_ms: table.get(STARTED).and_then(Value::as_i64).map_or(0, i64::unsigned_abs),
+            review: table.get(REVIEW).and_then(Value::as_str).map(str::to_owned),
         })
     }
 
@@ -119,6 +122,7 @@ impl Stored {
         let mut table = parameter::table(serde_json::json!(self.definition));
         let field = |pause: RestorePause| (RESUMED_AFTER.to_owned(), Value::Uint(pause.backup_ms));
         table.0.extend(self.resumed_after.map(field));
+        table.0.extend(self.review.clone().map(|why| (REVIEW.to_owned(), Value::String(why))));
         table.0.push((STARTED.to_owned(), Value::Uint(self.started_ms)));
         table
     }
@@ -130,7 +134,7 @@ impl Stored {
 }
 
 /// The plan of the SQL that was last prepared.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub(crate) struct Progress {
     /// The [`digest`] of that SQL.
     pub(crate) sql: String,
@@ -138,11 +142,19 @@ pub(crate) struct Progress {
     /// The ids of its sources; empty if an older release has stored it.
     #[serde(default)]
     pub(crate) ids: Vec<String>,
+    /// See [`KEPT_STREAMS`].
+    #[serde(skip)]
+    pub(crate) kept: Vec<Value>,
 }
 
 impl Progress {
     pub(crate) fn of(settings: &Settings, key: &Key) -> Option<Progress> {
-        serde_json::from_str(settings.get(&key.progress())?.get(VALUE)?.as_str()?).ok()
+        let table = settings.get(&key.progress())?;
+        let mut progress: Progress = serde_json::from_str(table.get(VALUE)?.as_str()?).ok()?;
+        if let Some(Value::List(kept)) = table.get(KEPT_STREAMS) {
+            progress.kept = kept.clone();
+        }
+        Some(progress)
     }
 
     /// That of `sql`, if that was prepared.
@@ -151,7 +163,11 @@ impl Progress {
     }
 
     pub(crate) fn table(&self) -> Table {
-        parameter::table(serde_json::json!(self).to_string().into())
+        let mut table = parameter::table(serde_json::json!(self).to_string().into());
+        if !self.kept.is_empty() {
+            table.0.push((KEPT_STREAMS.to_owned(), Value::List(self.kept.clone())));
+        }
+        table
     }
 }
 

@@ -158,8 +158,7 @@ impl Writer<'_> {
         outputs: &[Output],
         tail: &Tail<'_>,
     ) -> Option<String> {
-        let configured = self.term.shared.config.firehose_backlog_bytes;
-        let bytes_max = isthmus_broker::firehose_backlog_limit(configured, &self.term.settings())?;
+        let bytes_max = self.term.shared.config.firehose_backlog_bytes;
         for index in tail.results.keys() {
             let target = index.and_then(|index| outputs.get(index)?.target.as_ref());
             if let Some(Endpoint::Firehose { name }) = target

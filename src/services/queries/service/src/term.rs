@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use isthmus_api::queries::QuerySemantics;
-use isthmus_broker::{Client, FORMAT_5, RestorePause, Settings, Topology, Unrestricted};
-use isthmus_model::{Behaviour, CommandError};
+use isthmus_broker::{Client, RestorePause, Settings, Topology, Unrestricted};
+use isthmus_model::CommandError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -106,18 +105,6 @@ impl Term {
         topology.await.ok_or(CommandError::NotLeader)
     }
 
-    pub(crate) fn has_format_5(&self) -> bool {
-        self.shared.broker.format().in_use >= FORMAT_5
-    }
-
-    /// Those of a new query that names none.
-    pub(crate) fn default_semantics(&self) -> QuerySemantics {
-        match self.settings().is_enabled(Behaviour::SqlSemantics) {
-            true => QuerySemantics::Flink,
-            false => QuerySemantics::Legacy,
-        }
-    }
-
     /// A session with all permissions. Whoever uses it for an owner checks those first.
     pub(crate) async fn client(&self, vhost: &Arc<str>) -> Result<Client, Error> {
         Ok(self.shared.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?)
@@ -162,7 +149,9 @@ impl Term {
             }
             let stored = Stored::of(&settings, key).map(Arc::new);
             let run_as = |stored: &Option<Arc<Stored>>, restore| {
-                stored.as_ref().map(|it| (it.definition.clone(), it.is_paused(restore)))
+                stored
+                    .as_ref()
+                    .map(|it| (it.definition.clone(), it.is_paused(restore), it.review.is_some()))
             };
             if run_as(&stored, restore) != run_as(&live.stored, live.restore) {
                 outdated.extend(live.job.clone());

@@ -163,11 +163,6 @@ impl Trial {
 }
 
 impl Term {
-    fn define(&self, QuerySql { sql, semantics }: QuerySql) -> Definition {
-        let semantics = semantics.unwrap_or_else(|| self.default_semantics());
-        Definition { sql, semantics, ..Definition::default() }
-    }
-
     /// Starts a check or a preview, and waits for its plan. It must not be cancelled.
     async fn try_sql(
         self: &Arc<Self>,
@@ -191,7 +186,7 @@ impl Term {
         let job = Job::new(self, subject, vhost, Owner::User(Arc::clone(user)), query);
         trial.shown.lock().token = job.token.clone();
         self.admit(&trial, job)?;
-        let plan = timeout(PLAN_TIMEOUT, self.wait_for_plan(&trial, query)).await.unwrap_or_else(|_| {
+        let plan = timeout(PLAN_TIMEOUT, self.wait_for_plan(&trial)).await.unwrap_or_else(|_| {
             let why = "no SQL worker has answered within 30 s; see `isthmus queries workers` and \
                        the broker's log";
             Err(CommandError::Unavailable(why.to_owned()).into())
@@ -232,7 +227,7 @@ impl Term {
         Ok(())
     }
 
-    async fn wait_for_plan(&self, trial: &Trial, query: &Definition) -> Result<Plan, Error> {
+    async fn wait_for_plan(&self, trial: &Trial) -> Result<Plan, Error> {
         loop {
             // The pause also lets the broker look for the program again.
             timeout(Duration::from_millis(250), trial.planned.notified()).await.ok();
@@ -240,9 +235,7 @@ impl Term {
                 return plan;
             }
             self.check_leads()?;
-            let why = self
-                .why_no_worker(query.semantics)
-                .filter(|_| self.began.elapsed() > RECONNECT_TIME);
+            let why = self.why_no_worker(false).filter(|_| self.began.elapsed() > RECONNECT_TIME);
             if let Some(why) = why {
                 return Err(CommandError::Unavailable(why).into());
             }
@@ -319,10 +312,9 @@ impl Queries {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
-                let query = term.define(sql);
+                let query = Definition { sql: sql.sql, ..Definition::default() };
                 let plan = term.plan(&user, &vhost, &query).await?;
                 let warning = match term.check_tables(user, &vhost, &plan).await {
-                    Ok(()) if query.semantics.is_legacy() => None,
                     Ok(()) => term.check_own_loops(&vhost, &plan).await.err(),
                     Err(error) => Some(error),
                 };
@@ -348,8 +340,13 @@ impl Queries {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
-                let (trial, plan) =
-                    term.try_sql(JobKind::Preview, (&user, &vhost), &term.define(sql)).await?;
+                let (trial, plan) = term
+                    .try_sql(
+                        JobKind::Preview,
+                        (&user, &vhost),
+                        &Definition { sql: sql.sql, ..Definition::default() },
+                    )
+                    .await?;
                 let outputs = plan.outputs.into_iter().map(convert::output).collect();
                 Ok(QueryPreview { id: trial.id.clone(), outputs })
             })

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_model::stream::offset_of;
-use isthmus_model::{Behaviour, CommandError, QueueId};
+use isthmus_model::{CommandError, QueueId};
 use isthmus_query_protocol::{Commit, Delay, PUNCTUAL_MS, Upstream};
 
 use crate::routes::Routes;
@@ -137,10 +137,9 @@ impl Term {
             (Vec::from_iter(inputs.iter().map(|own| own.iter().any(lags))), inputs)
         });
         let (lags, inputs) = lags.await.ok_or(CommandError::NotLeader)?;
-        let waits = self.settings().is_enabled(Behaviour::PipelineDefaults);
         let own = graph.members.iter().zip(lags).enumerate().map(|(at, (member, lags))| {
             let committed = member.checkpoint.as_ref().map_or_else(Arc::default, Arc::clone);
-            let is_behind = waits && !committed.is_finished && (lags || committed.unsent > 0);
+            let is_behind = !committed.is_finished && (lags || committed.unsent > 0);
             if is_behind { Reach::Behind(committed.complete_ms, at) } else { Reach::CaughtUp }
         });
         let known = vec![None; inputs.len()];
@@ -151,7 +150,7 @@ impl Term {
                 (_, writer) => (None, writer),
             };
             let query = graph.members[member].wiring.name.to_string();
-            let delays = (waits && pipeline.writers[stream].len() > 1).then(|| {
+            let delays = (pipeline.writers[stream].len() > 1).then(|| {
                 let before = pipeline.before(*stream).into_iter();
                 let past = before.filter_map(|member| graph.members[member].checkpoint.as_ref());
                 let current = complete_ms.map(|from_ms| Delay { from_ms, until_ms: None });

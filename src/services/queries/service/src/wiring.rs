@@ -55,15 +55,13 @@ pub(crate) fn is_computed(output: &Output) -> bool {
 pub(crate) struct Member {
     pub(crate) wiring: Arc<Wiring>,
     pub(crate) samples: Arc<Samples>,
-    /// Legacy queries may have loops that their conditions end.
-    pub(crate) is_guarded: bool,
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
 }
 
 impl Member {
     pub(crate) fn of(query: &Query, config: &Config, settings: &Settings) -> Option<Member> {
         let (key, mut live) = (&query.key, query.live.lock());
-        let is_guarded = !live.stored.as_ref()?.definition.semantics.is_legacy();
+        live.stored.as_ref()?;
         let table = settings.get(&key.progress())?;
         if live.wiring.as_ref().is_none_or(|(parsed, _)| !Arc::ptr_eq(parsed, table)) {
             let progress = Progress::of(settings, key)?;
@@ -73,7 +71,7 @@ impl Member {
         }
         let wiring = Arc::clone(&live.wiring.as_ref()?.1);
         let (samples, checkpoint) = (Arc::clone(&live.samples), live.checkpoint.clone());
-        Some(Member { wiring, samples, is_guarded, checkpoint })
+        Some(Member { wiring, samples, checkpoint })
     }
 }
 

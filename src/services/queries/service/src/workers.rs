@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_api::queries::{QuerySemantics, QueryWorker};
+use isthmus_api::queries::QueryWorker;
 use isthmus_model::CommandError;
 use isthmus_query_protocol::{self as protocol, Assignment, Poll, Problem, VERSION};
 use tokio::time::{Instant, timeout_at};
@@ -128,8 +128,8 @@ impl Term {
         tracing::info!(worker = poll.name, user = id.0.as_deref(), "SQL worker connected");
         let (name, queries_max) = (poll.name.clone(), poll.queries_max);
         let (queries, trials) = Default::default();
-        let knows_semantics = poll.knows_semantics;
-        let worker = Worker { name, queries_max, knows_semantics, seen, seen_ms, queries, trials };
+        let converts_state = poll.converts_state;
+        let worker = Worker { name, queries_max, converts_state, seen, seen_ms, queries, trials };
         board.workers.insert(id.clone(), worker);
         self.wake();
         Ok(())
@@ -143,17 +143,17 @@ impl Term {
         jobs.map(|(job, _)| job.for_worker(running.contains(&job.token))).collect()
     }
 
-    /// Why no worker for these semantics can come, if there is none.
-    pub(crate) fn why_no_worker(&self, semantics: QuerySemantics) -> Option<String> {
+    /// Why no suitable worker can come, if there is none.
+    pub(crate) fn why_no_worker(&self, has_legacy_state: bool) -> Option<String> {
         let problem = self.shared.local_problem.lock().clone();
         let workers = &self.board.lock().workers;
         if workers.is_empty() {
             return problem;
         }
         let may_come = problem.is_none() && workers.keys().all(|id| id.0.is_some());
-        let why = "the SQL workers are too old for the semantics 'flink'; install the isthmus-sql of \
-                   the broker's release";
-        (!may_come && !workers.values().any(|it| it.runs(semantics))).then(|| why.to_owned())
+        let why = "the SQL workers are too old to convert the query's state; install the \
+                   isthmus-sql of the broker's release";
+        (!may_come && !workers.values().any(|it| it.runs(has_legacy_state))).then(|| why.to_owned())
     }
 
     /// Says so if the workers have no room for all queries.

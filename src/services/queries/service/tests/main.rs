@@ -1,6 +1,7 @@
 //! The service with a scripted worker.
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod converted;
 mod rig;
 
 use futures_util::FutureExt;

@@ -63,7 +63,7 @@ impl Rig {
             memory_limit_bytes: MEMORY_LIMIT as u64,
             memory_limit_bytes_max: MEMORY_LIMIT as u64,
             local_queries_max: 0,
-            firehose_backlog_bytes: None,
+            firehose_backlog_bytes: 1 << 30,
             topic_exchange: "amq.topic".into(),
             swap_topic: |topic| topic.replace('/', "."),
             is_topic_filter: |_| true,
@@ -164,7 +164,7 @@ impl Rig {
             id,
             name,
             queries_max: 1,
-            knows_semantics: true,
+            converts_state: worker != "old",
             running,
             is_leaving,
             ..Poll::default()
@@ -181,6 +181,7 @@ impl Rig {
                     queries: self.queries.clone(),
                     token: job.token,
                     positions: vec![],
+                    complete_ms: None,
                 };
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -198,6 +199,7 @@ pub(crate) struct Script {
     queries: Queries,
     token: String,
     pub(crate) positions: Vec<Position>,
+    pub(crate) complete_ms: Option<u64>,
 }
 
 impl Script {
@@ -270,7 +272,15 @@ impl Script {
         tail.extend(state);
         let counts = Counts { written: results.len() as u64, ..Counts::default() };
         let positions = self.positions.clone();
-        let commit = Commit { positions, sections, replaces_state, counts, ..Commit::default() };
+        let complete_ms = self.complete_ms;
+        let commit = Commit {
+            positions,
+            sections,
+            replaces_state,
+            counts,
+            complete_ms,
+            ..Commit::default()
+        };
         self.ask::<()>("commit", &commit, &tail).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@
 #[path = "../tests/queries/broker.rs"]
 mod broker;
 
-use isthmus_query_protocol::{JobKind, Semantics};
+use isthmus_query_protocol::JobKind;
 use isthmus_sql::job::execute;
 
 /// `?` is the pattern.
@@ -40,5 +40,5 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     );
     let texts = input.split('\0').map(Vec::from).collect();
     let mut broker = broker::Broker::new(vec![("a", texts)], 100);
-    let _ = execute(&sql, JobKind::Preview, Semantics::Flink, &mut broker);
+    let _ = execute(&sql, JobKind::Preview, &mut broker);
 });

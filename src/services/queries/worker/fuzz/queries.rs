@@ -6,7 +6,7 @@
 mod broker;
 
 use datafusion_common::{Result, exec_err};
-use isthmus_query_protocol::{JobKind, Semantics};
+use isthmus_query_protocol::JobKind;
 use isthmus_sql::job::{Requests, execute};
 
 /// Ends a query whose inputs are not bounded.
@@ -23,5 +23,5 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let mut parts = input.split(|byte| *byte == 0);
     let sql = String::from_utf8_lossy(parts.next().unwrap_or_default());
     let broker = broker::Broker::new(vec![("a", parts.map(Vec::from).collect())], 3);
-    let _ = execute(&sql, JobKind::Query, Semantics::Flink, &mut Limited(broker, 0));
+    let _ = execute(&sql, JobKind::Query, &mut Limited(broker, 0));
 });

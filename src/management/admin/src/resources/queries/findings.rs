@@ -48,6 +48,12 @@ impl Checks {
                     let advice = "Fix the cause. The query keeps retrying from its last commit.";
                     Some(finding(Kind::QueryFailed, "is failing", reason, advice).after(GRACE))
                 }
+                QueryState::Paused => query.error.as_ref().map(|why| {
+                    let advice =
+                        "Resume or delete the query. Until then, its sources keep growing.";
+                    let reason = format!("{lags} {why}");
+                    finding(Kind::QueryFailed, "is paused since the upgrade", reason, advice)
+                }),
                 QueryState::Waiting if query.worker.is_none() => {
                     let why = error.unwrap_or_else(|| "no SQL worker has room for it.".to_owned());
                     let advice =

@@ -1,7 +1,7 @@
 // The page that creates or changes a query.
 
 import { ApiError, change, get } from '../../api.js'
-import { el, field, fill, link, select } from '../../dom.js'
+import { el, field, fill, link } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { card, slot } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -16,9 +16,6 @@ import { workbench } from './workbench.js'
  * @type {Map<string, { vhost: string, name: string, sql: string }>}
  */
 const drafts = new Map()
-
-/** @type {[string, string][]} */
-const SEMANTICS = [['', 'Default'], ['flink', 'Flink'], ['legacy', 'Legacy (before 0.4.0)']]
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function editor({ names: [vhost, name] }) {
@@ -42,10 +39,7 @@ async function form(address, saved, page) {
   const name = el('input', { value: draft?.name ?? saved?.name, required: true, readonly: saved !== null,
     autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
   const memory = bytesField('Memory limit', { value: saved?.memory_limit_bytes, placeholder: saved ? 'Unchanged' : 'Default', min: 1 })
-  const semantics = select({}, SEMANTICS.slice(saved ? 1 : 0), saved?.semantics)
-  const chosen = () => /** @type {Api.QuerySemantics | undefined} */ (semantics.value || undefined)
-  const sql = workbench(vhost.value, chosen)
-  semantics.addEventListener('change', sql.changed)
+  const sql = workbench(vhost.value)
   sql.field.set(saved?.sql ?? '')
   // A textarea has changed CRLF to LF, which must not count as an edit.
   const initial = sql.field.input.value
@@ -85,7 +79,7 @@ async function form(address, saved, page) {
       const text = saved && !isEdited() ? saved.sql : sql.field.input.value
       // A limit that is left out stays as it is, and keeps following the broker's default.
       const limit = memory.value() === saved?.memory_limit_bytes ? undefined : memory.value() ?? undefined
-      await put(query, { sql: text, semantics: chosen(), memory_limit_bytes: limit }, saved === null, () => leave(query))
+      await put(query, { sql: text, memory_limit_bytes: limit }, saved === null, () => leave(query))
     } catch (error) {
       if (problemOf(error).line) sql.showFailure(error)
       failure.update(failureNotice(error))
@@ -94,7 +88,7 @@ async function form(address, saved, page) {
   }
 
   const settings = el('form', { class: 'stack', onsubmit: save },
-    row(field('Name', name), memory.node, field('Semantics', semantics)), failure.node,
+    row(field('Name', name), memory.node), failure.node,
     actions(submit, button('Cancel', () => leave(saved))))
   return [!vhost.node.hidden && card({}, row(vhost.node)), ...sql.content, card({ title: 'Settings' }, settings)]
 }

@@ -124,6 +124,7 @@ function content(vhost) {
 function problem({ state, error }) {
   if (!error) return null
   const reason = el('p', {}, problemText(error))
+  if (state === 'paused') return notice('warning', el('b', {}, 'Paused since the upgrade'), reason)
   if (state === 'failed') return notice('danger', el('b', {}, 'The query failed, and will be retried'), reason)
   return notice('warning', el('b', {}, 'Waiting for a worker'), reason,
     el('p', {}, el('a', { href: `${link('queries')}?tab=workers` }, 'View workers')))
@@ -151,7 +152,6 @@ function details(query) {
       (stall.upstream_query ? `, which waits for query ${stall.upstream_query}` : '')],
     ['Last commit', commit !== null && ago(commit)],
     ['Rejected records', el('a', { href: `${link('streams', vhost, stream)}?tab=messages` }, stream)],
-    ['Semantics', query.semantics === 'flink' ? 'Flink' : 'Legacy'],
     ['Owner', query.owner],
     ['Worker', query.worker],
     ['Restarts', count(query.restarts)],

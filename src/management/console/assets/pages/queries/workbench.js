@@ -13,12 +13,12 @@ import { sqlField } from './sql-field.js'
 
 const TYPING_MS = 600
 
-/** @param {() => string} vhost @param {() => Api.QuerySemantics | undefined} semantics */
-export function workbench(vhost, semantics) {
+/** @param {() => string} vhost */
+export function workbench(vhost) {
   const verdict = slot()
   Object.assign(verdict.node, { id: 'sql-check', role: 'status' })
   const field = sqlField(verdict.node.id)
-  const current = () => ({ vhost: vhost(), sql: field.input.value, semantics: semantics() })
+  const current = () => ({ vhost: vhost(), sql: field.input.value })
   const preview = previewCard(current)
   /** @type {number | undefined} */
   let timer
@@ -52,7 +52,7 @@ export function workbench(vhost, semantics) {
     const asked = current()
     isChecking = true
     const show = await /** @type {Promise<Api.QueryCheck>} */ (
-      change('POST', path`query-checks/${asked.vhost}`, { sql: asked.sql, semantics: asked.semantics }))
+      change('POST', path`query-checks/${asked.vhost}`, { sql: asked.sql }))
       .then((plan) => () => showPlan(plan), (error) => () => showFailure(error))
     isChecking = false
     if (isClosed) return

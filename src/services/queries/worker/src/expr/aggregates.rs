@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion_common::{Result, plan_err};
 use datafusion_expr::expr::NullTreatment;
-use datafusion_expr::{AggregateUDF, Expr, Operator, WindowFunctionDefinition};
+use datafusion_expr::{AggregateUDF, Expr, Operator, WindowFunctionDefinition, cast};
 use datafusion_functions_aggregate::array_agg::array_agg_udaf;
 use datafusion_functions_aggregate::count::count_udaf;
 use datafusion_functions_aggregate::sum::sum_udaf;
@@ -16,6 +16,15 @@ use super::{Mode, Typed, arithmetic, arrays, decimal, misuse, unsupported};
 
 pub const NAMES: &str = "sum avg min max first_value last_value stddev stddev_pop stddev_samp \
     variance var_pop var_samp string_agg";
+
+/// How `AVG` of integers and decimals is planned.
+#[derive(Clone, Copy, Debug)]
+pub enum Averages {
+    /// As a sum and a count, which gives Flink's result.
+    Split,
+    /// As one aggregate. Such a plan is never run: it has the layout of legacy state.
+    Whole,
+}
 
 pub fn arguments(call: &Expr) -> Vec<Expr> {
     match call.clone().unalias() {
@@ -77,6 +86,23 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
         }
         _ => replace(&call, None, value.double()?).cast(&kind, Mode::Checked),
     }
+}
+
+/// As [`call`], for [`Averages::Whole`].
+pub fn unsplit(name: &str, arguments: &[Typed]) -> Result<Typed> {
+    let planned = call(name, arguments)?;
+    let [original, value, ..] = arguments else { return Ok(planned) };
+    let original = Typed { expr: original.expr.clone().unalias(), ..original.clone() };
+    let is_average = match &original.expr {
+        Expr::AggregateFunction(it) => it.func.name() == "avg",
+        Expr::WindowFunction(it) => it.fun.name() == "avg",
+        _ => false,
+    };
+    if !is_average || value.kind.is_floating() {
+        return Ok(planned);
+    }
+    let value = if value.kind.is_decimal() { value.clone() } else { value.double()? };
+    Ok(Typed { expr: cast(replace(&original, None, value).expr, planned.kind.clone()), ..planned })
 }
 
 /// The sum in the widest type of its kind.

@@ -34,13 +34,12 @@ use datafusion_expr::planner::{
 use datafusion_expr::{
     Expr, ExprSchemable, GetFieldAccess, Operator, ScalarUDF, Volatility, create_udf,
 };
-use isthmus_query_protocol::Semantics;
 use sqlparser::ast::BinaryOperator;
 
+pub use self::aggregates::Averages;
 pub use self::cast::{Mode, float_text, has_other_precision, is_timestamp_text};
 pub use self::rewrite::{operand, rewrite};
 pub use self::time::{TIMESTAMPS, reads_clock};
-pub use self::time_text::Pattern;
 pub use self::types::Typed;
 pub use self::unions::{Unions, unify_unions};
 use crate::output::type_name;
@@ -61,14 +60,8 @@ const FAMILIES: [(&str, Build); 10] = [
     (time::NAMES, time::call),
 ];
 
-/// These have no other meaning in legacy queries.
-const IN_LEGACY: &str = "$floor $ceil convert_tz current_date current_row_timestamp \
-    current_timestamp localtimestamp now unix_timestamp json_exists json_object $json_object_absent \
-    json_query json_value $json_returning md5 ceiling e sign truncate locate";
-
-fn builders(semantics: Semantics) -> impl Iterator<Item = (&'static str, Build)> {
-    let all = FAMILIES.iter().flat_map(|(names, build)| names.split(' ').map(|it| (it, *build)));
-    all.filter(move |(name, _)| semantics == Semantics::Flink || is_among(name, IN_LEGACY))
+fn builders() -> impl Iterator<Item = (&'static str, Build)> {
+    FAMILIES.iter().flat_map(|(names, build)| names.split(' ').map(|it| (it, *build)))
 }
 
 fn is_among(name: &str, names: &str) -> bool {
@@ -76,8 +69,8 @@ fn is_among(name: &str, names: &str) -> bool {
 }
 
 /// Makes the names known to DataFusion. The [`Planner`] replaces their calls.
-pub fn functions(semantics: Semantics) -> impl Iterator<Item = Arc<ScalarUDF>> {
-    builders(semantics).map(|(name, _)| {
+pub fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
+    builders().map(|(name, _)| {
         let invoke = Arc::new(move |_: &[_]| plan_err!("{name} cannot be used here"));
         Arc::new(create_udf(name, Vec::new(), DataType::Null, Volatility::Immutable, invoke))
     })
@@ -94,7 +87,7 @@ fn unsupported<T>(name: &str, alternative: &str) -> Result<T> {
 }
 
 #[derive(Debug)]
-pub struct Planner(pub Semantics);
+pub struct Planner(pub Averages);
 
 /// Only columns have positions, so an error points at the first column among the arguments.
 fn plan(
@@ -131,7 +124,7 @@ impl ExprPlanner for Planner {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawScalarExpr>> {
         // DataFusion's aliases, such as `list_slice`, keep DataFusion's function.
-        let found = builders(self.0).find(|(name, _)| *name == call.func.name());
+        let found = builders().find(|(name, _)| *name == call.func.name());
         let Some((name, build)) = found.filter(|_| call.func.aliases().is_empty()) else {
             return Ok(PlannerResult::Original(call));
         };
@@ -139,11 +132,11 @@ impl ExprPlanner for Planner {
             call.args.extend(call.args.first().map(aggregates::arguments).unwrap_or_default());
         }
         let planned = plan(&call.args, schema, |arguments| {
-            // A legacy query with such a path has to start, and rejects its rows.
-            if self.0 == Semantics::Flink {
-                json::check_path(name, arguments)?;
+            json::check_path(name, arguments)?;
+            match self.0 {
+                Averages::Whole if name == "$aggregate" => aggregates::unsplit(name, arguments),
+                _ => build(name, arguments),
             }
-            build(name, arguments)
         });
         planned.map(PlannerResult::Planned)
     }
@@ -155,7 +148,6 @@ impl ExprPlanner for Planner {
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         type Apply = fn(&Typed, Operator, &Typed) -> Result<Typed>;
         let (apply, operator): (Apply, _) = match binary.op {
-            _ if self.0 == Semantics::Legacy => return Ok(PlannerResult::Original(binary)),
             BinaryOperator::Plus => (arithmetic::apply, Operator::Plus),
             BinaryOperator::Minus => (arithmetic::apply, Operator::Minus),
             BinaryOperator::Multiply => (arithmetic::apply, Operator::Multiply),
@@ -179,9 +171,7 @@ impl ExprPlanner for Planner {
         mut access: RawFieldAccessExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawFieldAccessExpr>> {
-        if self.0 == Semantics::Flink
-            && let GetFieldAccess::ListIndex { key } = &mut access.field_access
-        {
+        if let GetFieldAccess::ListIndex { key } = &mut access.field_access {
             **key = plan(&[(**key).clone()], schema, |it| arrays::index(&it[0]))?;
         }
         Ok(PlannerResult::Original(access))

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use datafusion_common::{DataFusionError, Result};
-use isthmus_query_protocol::Semantics;
 use sqlparser::ast::{
     BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField,
     ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
@@ -14,18 +13,17 @@ use sqlparser::ast::{
 use super::{aggregates, builders, is_among};
 use crate::problem::located;
 
-pub fn rewrite(node: &mut impl VisitMut, semantics: Semantics) -> Result<()> {
-    node.visit(&mut Rewriter(semantics)).break_value().map_or(Ok(()), Err)
+pub fn rewrite(node: &mut impl VisitMut) -> Result<()> {
+    node.visit(&mut Rewriter).break_value().map_or(Ok(()), Err)
 }
 
-struct Rewriter(Semantics);
+struct Rewriter;
 
 impl VisitorMut for Rewriter {
     type Break = DataFusionError;
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<DataFusionError> {
-        while self.0 == Semantics::Flink
-            && let Expr::UnaryOp { op: UnaryOperator::Not, expr: condition } = expr
+        while let Expr::UnaryOp { op: UnaryOperator::Not, expr: condition } = expr
             && let Some(negated) = negation(condition)
         {
             *expr = negated;
@@ -34,22 +32,17 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<DataFusionError> {
-        let rewritten = added_syntax(expr).and_then(|()| match self.0 {
-            Semantics::Flink => shared_syntax(expr),
-            Semantics::Legacy => Ok(()),
-        });
+        let rewritten = added_syntax(expr).and_then(|()| shared_syntax(expr));
         rewritten.map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
-        if self.0 == Semantics::Flink {
-            name_columns(&mut select.projection);
-        }
+        name_columns(&mut select.projection);
         ControlFlow::Continue(())
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
-        for item in select.projection.iter_mut().filter(|_| self.0 == Semantics::Flink) {
+        for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
                 operand(expr);
             }
@@ -58,7 +51,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<DataFusionError> {
-        if let (SetExpr::Values(values), Semantics::Flink) = (&mut *query.body, self.0) {
+        if let SetExpr::Values(values) = &mut *query.body {
             values.rows.iter_mut().flat_map(|row| row.iter_mut()).for_each(operand);
         }
         ControlFlow::Continue(())
@@ -274,7 +267,7 @@ fn function(mut expr: Expr) -> Expr {
     let name = name.0.last().and_then(|it| it.as_ident()).map(|it| it.value.to_lowercase());
     let name = name.unwrap_or_default();
     let is_aggregate = is_among(&name, aggregates::NAMES);
-    if is_aggregate || builders(Semantics::Flink).any(|it| it.0 == name) {
+    if is_aggregate || builders().any(|it| it.0 == name) {
         for (at, argument) in list.args.iter_mut().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = argument else { continue };
             if at == 0 && is_among(&name, "timestampadd timestampdiff") {

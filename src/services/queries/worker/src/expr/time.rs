@@ -10,7 +10,8 @@ use datafusion_common::{Result, exec_datafusion_err, exec_err, plan_err};
 use datafusion_expr::Expr;
 
 use super::kernel::{map, map_text};
-use super::{Mode, Pattern, Typed, misuse};
+use super::time_text::Pattern;
+use super::{Mode, Typed, misuse};
 use crate::plan::context::TIMESTAMP;
 
 pub const NAMES: &str = "$extract year quarter month week dayofyear dayofmonth dayofweek hour \

@@ -7,8 +7,8 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::{csv, json};
+use isthmus_query_protocol::Format;
 use isthmus_query_protocol::frame::Record;
-use isthmus_query_protocol::{Format, Semantics};
 
 use super::json_array::OBJECTS_MAX;
 use super::json_text::Decoders;
@@ -17,7 +17,6 @@ use crate::problem;
 
 pub struct Bodies {
     format: Format,
-    semantics: Semantics,
     delimiter: u8,
     /// For CSV all columns of the body; otherwise those that are used.
     schema: SchemaRef,
@@ -37,13 +36,7 @@ impl Bodies {
             fields.push(Field::new("\0", DataType::Utf8, true));
         }
         let (schema, used) = (Arc::new(Schema::new(fields)), used.collect());
-        Bodies {
-            format: options.format,
-            semantics: table.semantics,
-            delimiter: options.delimiter,
-            schema,
-            used,
-        }
+        Bodies { format: options.format, delimiter: options.delimiter, schema, used }
     }
 
     /// The used columns of all `records`, or an error if any is unreadable.
@@ -54,14 +47,10 @@ impl Bodies {
             Format::Raw => return self.raw(records).map_err(|_| "the body is not UTF-8".into()),
         };
         match decoded {
-            Ok(Some(rows)) if rows.num_rows() == records.len() => {
-                Ok(match (self.format, self.semantics) {
-                    (Format::Csv, Semantics::Flink) => {
-                        rows.columns().iter().map(with_empty_strings).collect()
-                    }
-                    _ => rows.columns().to_vec(),
-                })
-            }
+            Ok(Some(rows)) if rows.num_rows() == records.len() => Ok(match self.format {
+                Format::Csv => rows.columns().iter().map(with_empty_strings).collect(),
+                _ => rows.columns().to_vec(),
+            }),
             Ok(_) if self.format == Format::Json => Err(format!(
                 "the body is not one JSON object, or an array of up to {OBJECTS_MAX} objects"
             )),
@@ -74,8 +63,7 @@ impl Bodies {
         // With room for one more, a body with two objects is noticed in the last record too.
         let builder = json::ReaderBuilder::new(Arc::clone(&self.schema));
         let builder = builder.with_batch_size(records.len() + 1);
-        let mut decoder =
-            builder.with_decoder_factory(Arc::new(Decoders(self.semantics))).build_decoder()?;
+        let mut decoder = builder.with_decoder_factory(Arc::new(Decoders)).build_decoder()?;
         for (at, record) in records.iter().enumerate() {
             let json = json_of(record.body);
             if json.starts_with(b"[") {

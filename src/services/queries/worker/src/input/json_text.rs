@@ -6,14 +6,13 @@ use arrow::array::{ArrayRef, StringBuilder};
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
 use arrow::json::{ArrayDecoder, DecoderContext, DecoderFactory, Tape, TapeElement};
-use isthmus_query_protocol::Semantics;
 use serde_json::Value;
 
 use super::json_boolean::JsonBoolean;
 use super::json_timestamp::JsonTimestamp;
 
 #[derive(Debug)]
-pub struct Decoders(pub Semantics);
+pub struct Decoders;
 
 struct JsonText;
 
@@ -27,7 +26,7 @@ impl DecoderFactory for Decoders {
         Ok(match field.data_type() {
             DataType::Utf8 => Some(Box::new(JsonText)),
             DataType::Boolean => Some(Box::new(JsonBoolean)),
-            DataType::Timestamp(..) | DataType::Date32 if self.0 == Semantics::Flink => {
+            DataType::Timestamp(..) | DataType::Date32 => {
                 Some(Box::new(JsonTimestamp(context.make_builtin_decoder(field, is_nullable)?)))
             }
             _ => None,

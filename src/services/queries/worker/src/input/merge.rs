@@ -161,31 +161,17 @@ impl Merge {
 
     /// Takes the answer to a read, after the inputs have taken its description.
     pub fn add(&mut self, program: &mut Program, fetched: Fetched, mut tail: &[u8]) -> Result<()> {
-        let (inputs, is_empty) = (&mut program.inputs, tail.is_empty());
+        let inputs = &mut program.inputs;
         // A partition may be gone, or retention may have passed its messages.
         self.parts.retain(|Part { input, id, messages, .. }| {
             let partition = inputs[*input].progress.partitions.get(id);
             partition.is_some_and(|partition| partition.position == messages.position())
         });
-        if is_empty {
-            // Older brokers do not say which shards wait. None may stop the merge forever.
-            let fetched_before = self.fetched();
-            for (input, it) in inputs.iter_mut().enumerate() {
-                for (id, partition) in &mut it.progress.partitions {
-                    partition.waits_for_parents |=
-                        partition.has_backlog() && !fetched_before.contains(&(input, id));
-                }
-            }
-        }
         for partition in fetched.partitions.into_iter().filter(|partition| partition.count > 0) {
             let (input, id) = (partition.input, partition.id.clone());
             let Some(table) = inputs.get_mut(input) else {
                 return exec_err!("the broker names an unknown input");
             };
-            let needs = table.needs(program.semantics);
-            if (needs.publisher || needs.headers) && partition.metadata.is_empty() {
-                return exec_err!("the broker is too old for this metadata: upgrade it");
-            }
             let allowance = table.progress.partition(&id).allowance();
             let messages = Messages::read(partition, &mut tail, allowance);
             let messages = messages.map_err(|error| exec_datafusion_err!("{error}"))?;

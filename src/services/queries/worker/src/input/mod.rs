@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion_common::Result;
+use isthmus_query_protocol::Needs;
 use isthmus_query_protocol::frame::Record;
-use isthmus_query_protocol::{Format, Needs, Semantics};
 use serde::{Deserialize, Serialize};
 
 use self::clocks::TOLERANCE_MS;
@@ -135,11 +135,9 @@ impl Input {
         })
     }
 
-    pub fn needs(&self, semantics: Semantics) -> Needs {
+    pub fn needs(&self) -> Needs {
         Needs {
-            // Legacy queries can copy aggregates as they are.
-            unpacking: semantics == Semantics::Flink
-                || self.usage.table.options.format != Format::Raw,
+            unpacking: true,
             publisher: self.decoder.properties().any(Property::is_of_publisher),
             headers: !self.decoder.properties().all(Property::is_of_publisher),
         }
@@ -155,7 +153,7 @@ impl Input {
         let from = Records { envelopes, records, arrived_after: i64::MIN };
         let Readable { rows, records: read, .. } = self.decoder.decode(from, self.time_column)?;
         let correct = |(time, at): (&i64, &usize)| match &records[*at] {
-            _ if !self.usage.table.options.defers_future => *time,
+            _ if !self.usage.table.options.defers_future() => *time,
             record => self.progress.clocks.correct(record.key, *time, record.time_ms as i64),
         };
         Ok(self.times(&rows).iter().zip(&read).map(correct).min())
@@ -230,7 +228,7 @@ impl Input {
         reject_late: &mut dyn FnMut(&str, usize),
     ) -> Vec<(usize, i64)> {
         let (times, others) = (self.times(&readable.rows), self.progress.least_of_others(id));
-        let defers_future = self.usage.table.options.defers_future;
+        let defers_future = self.usage.table.options.defers_future();
         let Progress { watermarks, partitions, clocks, delay, .. } = &mut self.progress;
         let partition = partitions.entry(id.to_owned()).or_default();
         let (before, tolerance) = (partition.newest.event, TOLERANCE_MS.max(*delay));

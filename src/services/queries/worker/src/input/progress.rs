@@ -153,7 +153,7 @@ impl Progress {
     /// The lowest event time of the partitions that hold the watermark back and have nothing to read.
     pub fn slowest_quiet(&self) -> Option<i64> {
         let quiet = self.partitions.values().filter(|it| it.holds_watermark() && !it.has_backlog());
-        quiet.map(Partition::time).min().filter(|_| self.options.blocks_backlog)
+        quiet.map(Partition::time).min()
     }
 
     /// After the quiet timeout, event time continues from the last record at the speed of the clock.
@@ -166,7 +166,7 @@ impl Progress {
         }
         let newest = all.clone().map(|it| it.newest.event).max().filter(|it| *it > i64::MIN)?;
         let time = newest + (now - all.filter_map(|it| it.last_arrival).max()?);
-        Some(if self.options.defers_future { time.min(now) } else { time } - self.delay)
+        Some(if self.options.defers_future() { time.min(now) } else { time } - self.delay)
     }
 
     pub fn update(&mut self) {

@@ -11,7 +11,9 @@ use datafusion_common::{Result, exec_datafusion_err, exec_err};
 use isthmus_query_protocol::frame;
 use serde::{Deserialize, Serialize};
 
+use super::legacy_state::LegacyState;
 use crate::input::progress::Saved;
+use crate::ops::layout::Part;
 use crate::ops::{Journal, Out, size_of_rows};
 use crate::output::{Chunk, Outbox};
 use crate::plan::Program;
@@ -133,7 +135,7 @@ pub fn write_sent(chunks: usize, sink: Sink<'_>) -> Result<()> {
     write_entry(&Entry::Sent { chunks }, &[], sink).map(drop)
 }
 
-/// The same once chunks were split. Older workers cannot read it.
+/// The same once chunks were split.
 pub fn write_sent_records(records: usize, sink: Sink<'_>) -> Result<()> {
     write_entry(&Entry::SentRecords { records }, &[], sink).map(drop)
 }
@@ -157,12 +159,16 @@ fn decode(bytes: &[u8]) -> Result<RecordBatch> {
 }
 
 /// Restores the state from its bytes, part by part.
-#[derive(Default)]
 pub struct Restorer {
     buffer: Vec<u8>,
+    legacy: Option<LegacyState>,
 }
 
 impl Restorer {
+    pub fn new(legacy: Option<LegacyState>) -> Restorer {
+        Restorer { buffer: Vec::new(), legacy }
+    }
+
     pub fn read(&mut self, part: &[u8], program: &mut Program, outbox: &mut Outbox) -> Result<()> {
         self.buffer.extend_from_slice(part);
         let mut rest = self.buffer.as_slice();
@@ -171,7 +177,7 @@ impl Restorer {
                 after.split_at_checked(u64::from_le_bytes(*length) as usize)
         {
             let (entry, tail) = frame::decode(entry).map_err(|e| exec_datafusion_err!("{e}"))?;
-            apply(entry, tail, program, outbox)?;
+            apply(entry, tail, self.legacy.as_ref(), program, outbox)?;
             rest = after;
         }
         let used = self.buffer.len() - rest.len();
@@ -184,23 +190,36 @@ impl Restorer {
     }
 }
 
-fn apply(entry: Entry, tail: &[u8], program: &mut Program, outbox: &mut Outbox) -> Result<()> {
+fn apply(
+    entry: Entry,
+    tail: &[u8],
+    legacy: Option<&LegacyState>,
+    program: &mut Program,
+    outbox: &mut Outbox,
+) -> Result<()> {
     // What the operators emit again was committed before.
     let mut out = Out { rows: Vec::new(), outbox: &mut Outbox::default() };
+    let rows = |operator, part| match legacy {
+        Some(legacy) => legacy.convert(operator, part, &decode(tail)?),
+        None => decode(tail),
+    };
     match entry {
         Entry::Copy { format: FORMAT } => {}
         Entry::Copy { format } => {
             return exec_err!("it has format {format}, and this worker reads {FORMAT}: upgrade it");
         }
         Entry::State { operator, side } => {
-            program.graph.held_at(operator)?.operator.load(side, &decode(tail)?)?;
+            let state = rows(operator, Part::State(side))?;
+            program.graph.held_at(operator)?.operator.load(side, &state)?;
         }
         Entry::Rows { operator, side, watermarks } => {
+            let rows = rows(operator, Part::Input(side))?;
             let operator = &mut program.graph.held_at(operator)?.operator;
             operator.advance(&watermarks, &mut out)?;
-            operator.push(side, &decode(tail)?, &mut out)?;
+            operator.push(side, &rows, &mut out)?;
         }
         Entry::Progress { watermarks, inputs } => {
+            legacy.map_or(Ok(()), |legacy| legacy.check_operators(watermarks.len()))?;
             for (held, watermarks) in program.graph.held().zip(watermarks) {
                 held.operator.advance(&watermarks, &mut out)?;
                 held.watermarks = watermarks;

@@ -1,6 +1,7 @@
 //! One job, in a process of its own: a query that runs out of memory or crashes ends only itself.
 
 mod checkpoint;
+mod legacy_state;
 mod limits;
 mod run;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::run::Run;
 use crate::broker::{Address, Broker, Failure};
+use crate::expr::Averages;
 use crate::{plan, problem};
 
 /// DataFusion's planner recurses deeply. The memory limit is raised by this much.
@@ -79,16 +81,13 @@ impl Requests for Connection {
 }
 
 /// Plans `sql`, and runs it unless it is only to be checked.
-pub fn execute(
-    sql: &str,
-    kind: JobKind,
-    semantics: Semantics,
-    broker: &mut dyn Requests,
-) -> Result<(), Problem> {
-    let program = plan::program(sql, kind, semantics)?;
+pub fn execute(sql: &str, kind: JobKind, broker: &mut dyn Requests) -> Result<(), Problem> {
+    let program = plan::program(sql, kind, Averages::Split)?;
     let result = match kind {
         JobKind::Check => broker.call("open", &frame::encode(&program.plan)).map(drop),
-        _ => Run::open(broker, program, kind == JobKind::Preview).and_then(|mut run| run.run()),
+        _ => {
+            Run::open(broker, sql, program, kind == JobKind::Preview).and_then(|mut run| run.run())
+        }
     };
     result.map_err(|error| problem::plain(problem::text(&error)))
 }
@@ -103,9 +102,14 @@ pub fn main() -> Result<(), String> {
         .map_err(|error| format!("cannot set the limits of the query: {error}"))?;
 
     let run = move || {
-        let Err(problem) = execute(&job.sql, job.kind, job.semantics, &mut connection) else {
-            process::exit(0)
+        let result = match job.semantics {
+            Semantics::Flink => execute(&job.sql, job.kind, &mut connection),
+            Semantics::Legacy => Err(problem::plain(
+                "this worker has no legacy semantics: upgrade the broker, which converts the query"
+                    .into(),
+            )),
         };
+        let Err(problem) = result else { process::exit(0) };
         // The worker reports it too, in case the broker cannot be reached now.
         let _ = connection.call("fail", &frame::encode(&problem));
         eprintln!("{problem}");

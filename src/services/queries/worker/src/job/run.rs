@@ -9,6 +9,7 @@ use isthmus_query_protocol::{
 };
 
 use super::checkpoint::{self, Checkpoints, Restorer};
+use super::legacy_state::LegacyState;
 use super::{Requests, ask, limits};
 use crate::input::merge::Merge;
 use crate::input::{Decoded, Input, Watermarks, alignment};
@@ -44,6 +45,7 @@ pub struct Run<'a> {
 impl<'a> Run<'a> {
     pub fn open(
         broker: &'a mut dyn Requests,
+        sql: &str,
         program: Program,
         is_preview: bool,
     ) -> Result<Run<'a>> {
@@ -61,7 +63,8 @@ impl<'a> Run<'a> {
             is_stalled: false,
         };
         if opened.state_bytes > 0 {
-            run.restore().map_err(|error| {
+            let legacy = opened.has_legacy_state.then(|| LegacyState::new(sql, &run.program.graph));
+            run.restore(Restorer::new(legacy.transpose()?)).map_err(|error| {
                 exec_datafusion_err!("cannot restore the state: {}", problem::text(&error))
             })?;
         }
@@ -86,8 +89,8 @@ impl<'a> Run<'a> {
         input.ok_or_else(|| exec_datafusion_err!("the broker names an unknown input"))
     }
 
-    fn restore(&mut self) -> Result<()> {
-        let (mut restorer, mut cursor) = (Restorer::default(), None);
+    fn restore(&mut self, mut restorer: Restorer) -> Result<()> {
+        let mut cursor = None;
         loop {
             let (Restored { next }, part) =
                 ask(self.broker, "restore", &frame::encode(&Restore { cursor }))?;
@@ -105,8 +108,7 @@ impl<'a> Run<'a> {
         let mut wait_ms = 0;
         loop {
             let (partitions, bytes_max) = self.merge.wanted(&self.program.inputs);
-            let needs =
-                self.program.inputs.iter().map(|it| it.needs(self.program.semantics)).collect();
+            let needs = self.program.inputs.iter().map(Input::needs).collect();
             let request = Read { partitions, needs, wait_ms, bytes_max };
             let (fetched, records) = ask(self.broker, "read", &frame::encode(&request))?;
             self.receive(fetched, &records)?;

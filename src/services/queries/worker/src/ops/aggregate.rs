@@ -10,17 +10,22 @@ use arrow::datatypes::DataType;
 use datafusion_common::Result;
 use datafusion_expr::{EmitTo, GroupsAccumulator};
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::GroupsAccumulatorAdapter;
+use datafusion_physical_expr::PhysicalExpr;
 use datafusion_physical_expr::aggregate::AggregateFunctionExpr;
 use indexmap::IndexSet;
 
 use super::keys::RowCodec;
+use super::layout::{self, Layout, Part};
 use super::{Closing, Operator, Out, ROW_BYTES, batch, next_batch};
 
 /// An aggregate function, and the columns that it takes.
+#[derive(Clone)]
 pub struct Call {
     pub function: Arc<AggregateFunctionExpr>,
     pub arguments: Range<usize>,
     pub filter: Option<usize>,
+    /// The expression in the column `filter`.
+    pub condition: Option<Arc<dyn PhysicalExpr>>,
 }
 
 /// The columns of each call's intermediate state, if they begin at `first`.
@@ -171,5 +176,9 @@ impl Operator for WindowAggregate {
         self.update(state, |accumulator, at, _, columns, groups, count| {
             accumulator.merge_batch(&columns[ranges[at].clone()], groups, count)
         })
+    }
+
+    fn layout(&self, part: Part, inputs: &[Layout]) -> Result<Layout> {
+        layout::of_groups(part, &inputs[0], self.width, &self.calls)
     }
 }

@@ -15,6 +15,7 @@ use crate::problem;
 
 pub struct Calc {
     exprs: Vec<Arc<dyn PhysicalExpr>>,
+    input: Schema,
     is_filter: bool,
     /// For the rows that it rejects.
     encoder: Encoder,
@@ -40,11 +41,17 @@ pub fn bisect<E>(
 
 impl Calc {
     pub fn project(input: &Schema, exprs: Vec<Arc<dyn PhysicalExpr>>) -> Calc {
-        Calc { exprs, is_filter: false, encoder: Encoder::new(input, None, Format::Json, None) }
+        let encoder = Encoder::new(input, None, Format::Json, None);
+        Calc { exprs, input: input.clone(), is_filter: false, encoder }
     }
 
     pub fn filter(input: &Schema, condition: Arc<dyn PhysicalExpr>) -> Calc {
         Calc { is_filter: true, ..Calc::project(input, vec![condition]) }
+    }
+
+    /// The types of a projection's columns.
+    pub fn types(&self) -> Result<Vec<DataType>> {
+        self.exprs.iter().map(|expr| expr.data_type(&self.input)).collect()
     }
 
     pub fn run(&self, rows: &RecordBatch, out: &mut Out<'_>) -> Result<()> {

@@ -13,6 +13,7 @@ use datafusion_common::{HashMap, Result};
 
 use super::calc::Calc;
 use super::keys::RowCodec;
+use super::layout::{self, Layout, Part};
 use super::{BATCH_ROWS, Operator, Out, ROW_BYTES, batch, next_batch, take, times};
 
 type Key = Rc<[u8]>;
@@ -213,5 +214,14 @@ impl Operator for IntervalJoin {
         let mut rows = state.clone();
         let is_matched = rows.remove_column(state.num_columns() - 1);
         self.sides[side].keep(&rows, |row| is_matched.as_boolean().value(row))
+    }
+
+    fn layout(&self, part: Part, inputs: &[Layout]) -> Result<Layout> {
+        Ok(match part {
+            Part::Input(side) => inputs[side].clone(),
+            Part::State(side) => {
+                [inputs[side].clone(), layout::values([DataType::Boolean])].concat()
+            }
+        })
     }
 }

@@ -7,6 +7,7 @@ pub mod aggregate;
 pub mod calc;
 pub mod join;
 mod keys;
+pub mod layout;
 pub mod lookup;
 pub mod over;
 pub mod rank;
@@ -26,6 +27,7 @@ use arrow::datatypes::{Field, Schema, TimestampMillisecondType};
 use datafusion_common::{Result, exec_err};
 
 use self::calc::Calc;
+use self::layout::{Layout, Part};
 use self::lookup::Lookup;
 use self::unnest::Unnest;
 use self::window::Assign;
@@ -59,6 +61,9 @@ pub trait Operator {
 
     /// Adds a batch that `save` has written.
     fn load(&mut self, side: usize, state: &RecordBatch) -> Result<()>;
+
+    /// The columns of a part of its checkpoints. `inputs` has the columns of each side.
+    fn layout(&self, part: Part, inputs: &[Layout]) -> Result<Layout>;
 }
 
 /// Where an operator puts its rows, and those that it has failed on.
@@ -236,6 +241,23 @@ impl Graph {
             Step::Hold(held) => Some(held),
             _ => None,
         })
+    }
+
+    /// The layouts of each operator with state, for all parts that it can have.
+    pub fn layouts(&self) -> Result<Vec<BTreeMap<Part, Layout>>> {
+        let columns = |input: &usize| match &self.nodes[*input].step {
+            Step::Calc(projection) => Ok(layout::values(projection.types()?)),
+            _ => exec_err!("an operator's input is not a projection"),
+        };
+        let mut all = Vec::new();
+        for node in &self.nodes {
+            let Step::Hold(Held { operator, .. }) = &node.step else { continue };
+            let inputs = node.inputs.iter().map(columns).collect::<Result<Vec<_>>>()?;
+            let parts = (0..inputs.len()).map(Part::Input).chain([0, 1].map(Part::State));
+            let layouts = parts.map(|part| Ok((part, operator.layout(part, &inputs)?)));
+            all.push(layouts.collect::<Result<_>>()?);
+        }
+        Ok(all)
     }
 
     pub fn held_at(&mut self, index: usize) -> Result<&mut Held> {

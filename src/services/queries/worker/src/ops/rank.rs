@@ -9,6 +9,7 @@ use arrow::row::SortField;
 use datafusion_common::Result;
 
 use super::keys::RowCodec;
+use super::layout::{Layout, Part};
 use super::{Closing, Operator, Out, ROW_BYTES, batch, size_of_rows, take};
 
 /// A window is cut back to its top rows once it has grown by this many, and doubled.
@@ -105,5 +106,9 @@ impl Operator for Rank {
 
     fn load(&mut self, _: usize, state: &RecordBatch) -> Result<()> {
         self.add(state)
+    }
+
+    fn layout(&self, _: Part, inputs: &[Layout]) -> Result<Layout> {
+        Ok(inputs[0].clone())
     }
 }

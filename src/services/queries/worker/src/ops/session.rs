@@ -13,6 +13,7 @@ use indexmap::IndexMap;
 
 use super::aggregate::{Call, state_columns};
 use super::keys::{Encoded, RowCodec};
+use super::layout::{self, Layout};
 use super::{BATCH_ROWS, Closing, Operator, Out, ROW_BYTES, batch, take, times};
 
 /// What a column of the group is.
@@ -228,5 +229,9 @@ impl Operator for SessionAggregate {
             }
         }
         Ok(())
+    }
+
+    fn layout(&self, part: layout::Part, inputs: &[Layout]) -> Result<Layout> {
+        layout::of_groups(part, &inputs[0], self.parts.len(), &self.calls)
     }
 }

@@ -8,9 +8,9 @@ use arrow::datatypes::{DataType, Field, Fields, Schema};
 use arrow::json::writer::{EncoderOptions, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion_common::Result;
-use isthmus_query_protocol::{Column, Format, RECORD_BYTES_MAX, Semantics};
+use isthmus_query_protocol::{Column, Format, RECORD_BYTES_MAX};
 
-use super::special::{Special, Texts, distant_times, non_finite};
+use super::special::{Special, distant_times, non_finite};
 use super::{Outbox, Reason};
 use crate::plan::options::Options;
 
@@ -34,7 +34,6 @@ pub struct Encoder {
     format: Format,
     delimiter: char,
     style: &'static EncoderOptions,
-    writes_nan: bool,
 }
 
 /// Takes the index of a row and its body.
@@ -55,17 +54,11 @@ impl Encoder {
             format,
             delimiter: options.map_or(',', |options| options.delimiter.into()),
             style: if is_iso { &ISO_TIMESTAMPS } else { &SQL_TIMESTAMPS },
-            writes_nan: true,
         }
     }
 
     pub fn has_key(&self) -> bool {
         self.key.is_some()
-    }
-
-    /// Legacy queries write NaN and infinities as `null` in JSON.
-    pub fn with(self, semantics: Semantics) -> Encoder {
-        Encoder { writes_nan: semantics == Semantics::Flink, ..self }
     }
 
     pub fn columns(&self) -> Vec<Column> {
@@ -117,7 +110,7 @@ impl Encoder {
         let (fields, count) = (Fields::from(fields), rows.num_rows());
         let objects = StructArray::try_new_with_length(fields, columns, None, count)?;
         let field = Arc::new(Field::new("", objects.data_type().clone(), false));
-        let special = Special { plain: self.style, writes_nan: self.writes_nan };
+        let special = Special { plain: self.style };
         let options = self.style.clone().with_encoder_factory(Arc::new(special));
         let (mut encoder, mut body) = (make_encoder(&field, &objects, &options)?, Vec::new());
         for row in 0..count {
@@ -132,7 +125,7 @@ impl Encoder {
         let options = FormatOptions::new().with_timestamp_format(self.style.timestamp_format());
         let mut columns = Vec::new();
         for column in self.fields.iter().map(|(at, _)| rows.column(*at)) {
-            let mut special = if self.writes_nan { non_finite(column)? } else { Texts::new() };
+            let mut special = non_finite(column)?;
             special.extend(distant_times(column)?);
             columns.push((ArrayFormatter::try_new(column, &options)?, special));
         }

@@ -66,7 +66,6 @@ pub fn distant_times(array: &dyn Array) -> Result<Texts, ArrowError> {
 pub struct Special {
     /// Without this factory.
     pub plain: &'static EncoderOptions,
-    pub writes_nan: bool,
 }
 
 impl EncoderFactory for Special {
@@ -78,8 +77,7 @@ impl EncoderFactory for Special {
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         let texts = match array.data_type() {
             kind if kind.is_temporal() => distant_times(array)?,
-            _ if self.writes_nan => non_finite(array)?,
-            _ => Texts::new(),
+            _ => non_finite(array)?,
         };
         if texts.is_empty() {
             return Ok(None);

@@ -122,6 +122,6 @@ pub fn call(
     columns.extend(function.order_bys().iter().map(|order| Arc::clone(&order.expr)));
     let arguments = first..columns.len();
     let filter = lowered.filter.as_ref().map(|_| columns.len());
-    columns.extend(lowered.filter);
-    Ok(Call { function, arguments, filter })
+    columns.extend(lowered.filter.clone());
+    Ok(Call { function, arguments, filter, condition: lowered.filter })
 }

@@ -25,7 +25,6 @@ use datafusion_optimizer::{
 };
 use datafusion_physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion_sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
-use isthmus_query_protocol::Semantics;
 use sqlparser::ast;
 
 use super::unnest::UnnestJoins;
@@ -39,7 +38,6 @@ pub const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Millisecond, None)
 pub struct Context {
     /// Tables that can be read, and views.
     pub relations: BTreeMap<String, LogicalPlan>,
-    pub semantics: Semantics,
     options: ConfigOptions,
     scalars: BTreeMap<String, Arc<ScalarUDF>>,
     aggregates: BTreeMap<String, Arc<AggregateUDF>>,
@@ -63,29 +61,22 @@ fn by_name<F>(
 }
 
 impl Context {
-    pub fn new(semantics: Semantics) -> Context {
+    pub fn new(averages: expr::Averages) -> Context {
         let mut scalars = datafusion_functions::all_default_functions();
         scalars.extend(datafusion_functions_nested::all_default_nested_functions());
-        scalars.extend(functions::own());
         scalars.extend(group_windows::functions());
-        scalars.extend(expr::functions(semantics));
-        let mut relation_planners: Vec<Arc<dyn RelationPlanner>> =
-            vec![Arc::new(WindowFunctions), Arc::new(UnnestJoins)];
-        if semantics == Semantics::Flink {
-            relation_planners.push(Arc::new(expr::Unions::default()));
-        }
+        scalars.extend(expr::functions());
         let mut aggregates = datafusion_functions_aggregate::all_default_aggregate_functions();
         aggregates.insert(0, Arc::new((*var_samp_udaf()).clone().with_aliases(["variance"])));
         let windows = datafusion_functions_window::all_default_window_functions();
         Context {
             relations: BTreeMap::new(),
-            semantics,
             options: ConfigOptions::default(),
             scalars: by_name(&scalars, |it| (it.name(), it.aliases())),
             aggregates: by_name(&aggregates, |it| (it.name(), it.aliases())),
             windows: by_name(&windows, |it| (it.name(), it.aliases())),
             expr_planners: vec![
-                Arc::new(expr::Planner(semantics)),
+                Arc::new(expr::Planner(averages)),
                 Arc::new(datafusion_functions::core::planner::CoreFunctionPlanner::default()),
                 Arc::new(datafusion_functions_nested::planner::NestedFunctionPlanner),
                 Arc::new(datafusion_functions_nested::planner::FieldAccessPlanner),
@@ -94,7 +85,11 @@ impl Context {
                 Arc::new(datafusion_functions_aggregate::planner::AggregateFunctionPlanner),
                 Arc::new(datafusion_functions_window::planner::WindowFunctionPlanner),
             ],
-            relation_planners,
+            relation_planners: vec![
+                Arc::new(WindowFunctions),
+                Arc::new(UnnestJoins),
+                Arc::new(expr::Unions::default()),
+            ],
         }
     }
 
@@ -109,21 +104,19 @@ impl Context {
     }
 
     pub fn query(&self, mut query: Box<ast::Query>) -> Result<LogicalPlan> {
-        functions::translate(&mut query, self.semantics)?;
+        functions::translate(&mut query)?;
         let mut context = PlannerContext::new();
         for (name, plan) in &self.relations {
             context.insert_cte(name, plan.clone());
         }
         let statement = ast::Statement::Query(query);
         let plan = self.planner().sql_statement_to_plan_with_context(statement, &mut context)?;
-        if self.semantics == Semantics::Flink { expr::unify_unions(plan) } else { Ok(plan) }
+        expr::unify_unions(plan)
     }
 
     pub fn expr(&self, mut expr: ast::Expr, schema: &DFSchema) -> Result<Expr> {
-        functions::translate(&mut expr, self.semantics)?;
-        if self.semantics == Semantics::Flink {
-            expr::operand(&mut expr);
-        }
+        functions::translate(&mut expr)?;
+        expr::operand(&mut expr);
         self.planner().sql_to_expr(expr, schema, &mut PlannerContext::new())
     }
 

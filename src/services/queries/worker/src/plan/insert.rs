@@ -1,10 +1,8 @@
 //! Fits the columns of a query to those of the table that it inserts into.
 
-use arrow::compute::can_cast_types;
-use arrow::datatypes::{DataType, FieldRef};
+use arrow::datatypes::DataType;
 use datafusion_common::{Result, ScalarValue};
 use datafusion_expr::{Expr, LogicalPlan, LogicalPlanBuilder, cast, lit};
-use isthmus_query_protocol::Semantics;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
@@ -19,7 +17,6 @@ pub fn convert(
     table: &Table,
     span: Span,
     listed: &[Ident],
-    semantics: Semantics,
 ) -> Result<(LogicalPlan, Option<usize>)> {
     let is_writable =
         |origin: &Origin| matches!(origin, Origin::Body | Origin::Key { is_virtual: false });
@@ -63,16 +60,8 @@ pub fn convert(
             continue;
         };
         let (expr, from) = (Expr::from(schema.qualified_field(at)), schema.field(at).data_type());
-        let value = match semantics {
-            Semantics::Legacy if !renames_fields(from, kind) => {
-                can_cast_types(from, kind).then(|| cast(expr, kind.clone()))
-            }
-            Semantics::Flink if !is_assignable(from, kind) => None,
-            _ => {
-                Typed { expr, kind: from.clone() }.cast(kind, Mode::Checked).ok().map(|it| it.expr)
-            }
-        };
-        let Some(value) = value else {
+        let value = Typed { expr, kind: from.clone() }.cast(kind, Mode::Checked).ok();
+        let Some(value) = value.filter(|_| is_assignable(from, kind)) else {
             let (from, to) = (type_name(from), type_name(kind));
             let message = format!(
                 "column {} of the SELECT is {from}, but '{name}' is {to}. Columns are matched by \
@@ -81,7 +70,7 @@ pub fn convert(
             );
             return Err(located(span, message));
         };
-        columns.push(value.alias(name));
+        columns.push(value.expr.alias(name));
     }
     Ok((LogicalPlanBuilder::new(plan).project(columns)?.build()?, key))
 }
@@ -98,21 +87,5 @@ fn is_assignable(from: &DataType, to: &DataType) -> bool {
         (_, DataType::Binary) => from.is_string() || from.is_binary(),
         _ if to.is_integer() => from.is_integer() || matches!(from, DataType::Decimal128(_, 0)),
         _ => from == to || (from.is_numeric() && to.is_numeric()),
-    }
-}
-
-/// Whether DataFusion, which matches the fields of a `ROW` by name, would drop one and leave another NULL.
-fn renames_fields(from: &DataType, to: &DataType) -> bool {
-    match (from, to) {
-        (DataType::List(a), DataType::List(b)) => renames_fields(a.data_type(), b.data_type()),
-        (DataType::Struct(a), DataType::Struct(b)) if a.len() == b.len() => {
-            let is_in_place =
-                |(at, field): (usize, &FieldRef)| b.find(field.name()).is_none_or(|it| it.0 == at);
-            let is_renamed = |(a, b): (&FieldRef, &FieldRef)| {
-                a.name() != b.name() || renames_fields(a.data_type(), b.data_type())
-            };
-            a.iter().enumerate().all(is_in_place) && a.iter().zip(b).any(is_renamed)
-        }
-        _ => false,
     }
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use datafusion_common::{Result, TableReference};
 use datafusion_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
-use isthmus_query_protocol::{self as protocol, Format, JobKind, Problem, Semantics};
+use isthmus_query_protocol::{self as protocol, Format, JobKind, Problem};
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 
@@ -31,6 +31,7 @@ use self::compile::Compiler;
 use self::context::Context;
 use self::options::Options;
 use self::table::Table;
+use crate::expr::Averages;
 use crate::input::{Clock, Input, Usage};
 use crate::ops::{Graph, Step};
 use crate::output::Encoder;
@@ -41,14 +42,13 @@ use crate::syntax::{self, Statement};
 pub struct Program {
     pub plan: protocol::Plan,
     pub inputs: Vec<Input>,
-    pub semantics: Semantics,
     pub graph: Graph,
 }
 
-pub fn program(sql: &str, kind: JobKind, semantics: Semantics) -> Result<Program, Problem> {
+pub fn program(sql: &str, kind: JobKind, averages: Averages) -> Result<Program, Problem> {
     let mut script = Script {
         kind,
-        context: Context::new(semantics),
+        context: Context::new(averages),
         tables: BTreeMap::new(),
         usages: Vec::new(),
         outputs: Vec::new(),
@@ -58,7 +58,7 @@ pub fn program(sql: &str, kind: JobKind, semantics: Semantics) -> Result<Program
     for (location, statement) in syntax::parse(sql)? {
         let added = match statement {
             Statement::Table(create) => {
-                let options = Options::read(create.name.span.start, &create.options, semantics)?;
+                let options = Options::read(create.name.span.start, &create.options)?;
                 script.add_table(&create, options)
             }
             Statement::Drop(name) => script.check_drop(&name),
@@ -146,8 +146,7 @@ impl Script {
             let message = format!("there is no table '{}': add a CREATE TABLE before", name.value);
             return Err(located(name.span, message));
         };
-        let (plan, key) =
-            insert::convert(plan, &table, name.span, columns, self.context.semantics)?;
+        let (plan, key) = insert::convert(plan, &table, name.span, columns)?;
         let (plan, key) = constraints::apply((plan, key), &table, name.span, columns)?;
         let format =
             if self.kind == JobKind::Preview { Format::Json } else { table.options.format };
@@ -166,9 +165,7 @@ impl Script {
         to: Option<&Table>,
         encoder: Encoder,
     ) -> Result<()> {
-        if self.context.semantics == Semantics::Flink {
-            precision::check(&plan)?;
-        }
+        precision::check(&plan)?;
         let plan = context::optimize(plan)?;
         // A table with both a watermark and PROCTIME() has the clock that this statement can use.
         let attempt = |clock| Compiler::new(clock, &self.usages, self.graph.len()).run(&plan);
@@ -185,7 +182,7 @@ impl Script {
         let inputs = Some(unbounded.collect());
         compiled.nodes.into_iter().for_each(|(step, inputs)| self.graph.add(step, inputs));
 
-        let (output, encoder) = (self.outputs.len(), encoder.with(self.context.semantics));
+        let output = self.outputs.len();
         self.outputs.push(protocol::Output {
             table: to.map(|table| table.name.clone()).unwrap_or_default(),
             target: to.map(|table| table.options.endpoint.clone()),
@@ -212,6 +209,6 @@ impl Script {
             state_fingerprint: Some(state_fingerprint),
         };
         let inputs = self.usages.into_iter().map(Input::new).collect::<Result<_>>()?;
-        Ok(Program { plan, inputs, semantics: self.context.semantics, graph: self.graph })
+        Ok(Program { plan, inputs, graph: self.graph })
     }
 }

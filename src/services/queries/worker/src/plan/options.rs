@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isthmus_query_protocol::{Endpoint, Format, Problem, Semantics, Start};
+use isthmus_query_protocol::{Endpoint, Format, Problem, Start};
 use sqlparser::tokenizer::Location;
 
 use crate::ops::zone::Zone;
@@ -24,10 +24,6 @@ pub struct Options {
     pub idle_timeout: Option<Duration>,
     pub quiet_timeout: Option<Duration>,
     pub ahead_max: Option<Duration>,
-    /// An event time moves the watermark only once the broker's clock has reached it.
-    pub defers_future: bool,
-    /// A backlog waits while a quiet partition of this table holds the watermark back.
-    pub blocks_backlog: bool,
     pub state_ttl: Option<Duration>,
 }
 
@@ -40,11 +36,7 @@ struct Given<'a> {
 }
 
 impl Options {
-    pub fn read(
-        table: Location,
-        given: &[(Location, String, String)],
-        semantics: Semantics,
-    ) -> Result<Options, Problem> {
+    pub fn read(table: Location, given: &[(Location, String, String)]) -> Result<Options, Problem> {
         let mut given = Given { table, left: given.iter().collect(), known: Vec::new() };
         let endpoint = endpoint(&mut given)?;
         let formats = [("json", Format::Json), ("csv", Format::Csv), ("raw", Format::Raw)];
@@ -60,8 +52,6 @@ impl Options {
             idle_timeout: None,
             quiet_timeout: None,
             ahead_max: None,
-            defers_future: false,
-            blocks_backlog: false,
             state_ttl: None,
         };
         match options.format {
@@ -88,14 +78,15 @@ impl Options {
             options.zone = zone(&mut given)?;
             options.idle_timeout = given.duration("scan.watermark.idle-timeout", 60)?;
             options.quiet_timeout = given.duration("scan.watermark.quiet-timeout", 0)?;
-            let is_legacy = semantics == Semantics::Legacy;
-            let ahead_s = if is_legacy { 86_400 } else { 300 };
-            options.ahead_max = given.duration("scan.watermark.max-ahead", ahead_s)?;
-            options.defers_future = !is_legacy && options.ahead_max.is_some();
-            options.blocks_backlog = !is_legacy || options.idle_timeout.is_some();
+            options.ahead_max = given.duration("scan.watermark.max-ahead", 300)?;
             options.state_ttl = given.duration("over.state-ttl", 7 * 86_400)?;
         }
         given.refuse_rest().map(|()| options)
+    }
+
+    /// Whether an event time moves the watermark only once the broker's clock has reached it.
+    pub fn defers_future(&self) -> bool {
+        self.ahead_max.is_some()
     }
 
     pub fn is_readable(&self) -> bool {

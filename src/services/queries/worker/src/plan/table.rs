@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion_common::{Column, DFSchema, Result, TableReference, plan_err};
 use datafusion_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, TableSource, cast};
-use isthmus_query_protocol::{Endpoint, Format, Semantics};
+use isthmus_query_protocol::{Endpoint, Format};
 use sqlparser::ast::{self, Ident};
 
 use super::context::{Context, TIMESTAMP, simplify};
@@ -40,7 +40,6 @@ pub enum Origin {
 pub struct Table {
     pub name: String,
     pub options: Options,
-    pub semantics: Semantics,
     pub schema: SchemaRef,
     pub origins: Vec<Origin>,
     /// The columns that are `NOT NULL`.
@@ -126,7 +125,6 @@ pub fn define(
     let table = Arc::new(Table {
         name,
         options,
-        semantics: context.semantics,
         schema,
         origins,
         required,

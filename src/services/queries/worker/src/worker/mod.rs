@@ -138,6 +138,7 @@ impl Worker {
             name: name.clone(),
             queries_max: *queries_max,
             knows_semantics: true,
+            converts_state: true,
             running: self.jobs.keys().cloned().collect(),
             ended: self.ended.clone(),
             is_leaving,

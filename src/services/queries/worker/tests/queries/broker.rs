@@ -30,6 +30,7 @@ pub struct Broker {
     pub memory_limit_bytes: Option<u64>,
     pub positions: Vec<Position>,
     pub state: Vec<u8>,
+    pub has_legacy_state: bool,
     pub state_bytes_written: usize,
     pub jobs: usize,
     pub is_finished: bool,
@@ -53,8 +54,15 @@ impl Broker {
         self.inputs = plan.inputs.iter().map(|input| stream(&input.source)).collect();
         (self.staged, self.commits, self.jobs) = (Vec::new(), 0, self.jobs + 1);
         let (positions, state_bytes) = (self.positions.clone(), self.state.len() as u64);
-        let memory_limit_bytes = self.memory_limit_bytes;
-        frame::encode(&Opened { positions, state_bytes, memory_limit_bytes, ..Opened::default() })
+        let Broker { memory_limit_bytes, has_legacy_state, .. } = *self;
+        let watermarks = Vec::new();
+        frame::encode(&Opened {
+            positions,
+            state_bytes,
+            has_legacy_state,
+            watermarks,
+            memory_limit_bytes,
+        })
     }
 
     fn restore(&self, request: &Restore) -> Vec<u8> {
@@ -100,7 +108,7 @@ impl Broker {
         }
         assert!(self.results.len() - before <= RESULTS_MAX && tail.len() <= PART_BYTES_MAX);
         if commit.replaces_state {
-            self.state.clear();
+            (self.state, self.has_legacy_state) = (Vec::new(), false);
         }
         self.state_bytes_written += self.staged.len() + tail.len();
         self.state.append(&mut self.staged);

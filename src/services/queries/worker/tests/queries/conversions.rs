@@ -1,19 +1,12 @@
-//! What the table of Flink's results cannot show: `INSERT`, legacy queries and explanations.
+//! What the table of Flink's results cannot show: `INSERT` and explanations.
 
 use serde_json::{Value, json};
 
 use super::flink::is_clear;
-use super::{Broker, JobKind, Semantics, TABLES, execute};
-
-const BOTH: [Semantics; 2] = [Semantics::Legacy, Semantics::Flink];
+use super::{Broker, JobKind, TABLES, execute};
 
 /// The results and rejected records of a script over the table `t`, or why it is refused.
-fn run(
-    semantics: Semantics,
-    columns: &str,
-    sql: &str,
-    rows: &[Value],
-) -> Result<Vec<String>, String> {
+fn run(columns: &str, sql: &str, rows: &[Value]) -> Result<Vec<String>, String> {
     let sql = format!(
         "CREATE TABLE t ({columns})
            WITH ('connector' = 'stream', 'stream' = 'a', 'scan.bounded.mode' = 'latest-offset'); {sql}"
@@ -21,7 +14,7 @@ fn run(
     let mut broker =
         Broker::new(vec![("a", rows.iter().map(|it| it.to_string().into()).collect())], 100);
     let kind = if sql.contains("INSERT") { JobKind::Query } else { JobKind::Preview };
-    execute(&sql, kind, semantics, &mut broker).map_err(|problem| problem.message)?;
+    execute(&sql, kind, &mut broker).map_err(|problem| problem.message)?;
     broker.results.sort_by_key(|(output, _)| output.is_none());
     Ok(broker.results.into_iter().map(|(_, body)| body).collect())
 }
@@ -41,104 +34,76 @@ fn a_timestamp_in_another_unit_is_rejected() {
         ("v TIMESTAMP(3)", "csv", "ts"),
         ("v ARRAY<ROW<x TIMESTAMP(3)>>", "json", "ARRAY[ROW(ts)]"),
     ];
-    for (semantics, (to, format, value)) in
-        BOTH.into_iter().flat_map(|it| targets.map(|to| (it, to)))
-    {
-        let results =
-            run(semantics, "ts TIMESTAMP(3)", &insert(to, format, value), &rows).expect("it runs");
+    for (to, format, value) in targets {
+        let results = run("ts TIMESTAMP(3)", &insert(to, format, value), &rows).expect("it runs");
         assert!(results[0].contains("2026-01-01 10:00:00.000"), "{results:?}");
         assert!(results[1].contains("unit") && is_clear(&results[1]), "{results:?}");
     }
     let seconds = [json!({"ts": 1_767_261_600})];
-    let [legacy, flink] =
-        BOTH.map(|it| run(it, "ts TIMESTAMP(3)", "SELECT ts FROM t", &seconds).expect("it runs"));
-    assert!(legacy[0].contains("1970-01-21") && flink[0].contains("TO_TIMESTAMP_LTZ"));
+    let results = run("ts TIMESTAMP(3)", "SELECT ts FROM t", &seconds).expect("it runs");
+    assert!(results[0].contains("TO_TIMESTAMP_LTZ"));
 }
 
 #[test]
 fn the_fields_of_a_row_are_inserted_by_position() {
     let rows = [json!({"p": {"lat": 1, "lng": 2}})];
     let inserted = |to, value| {
-        BOTH.map(|it| {
-            run(it, "p ROW<lat INT, lng INT>", &insert(to, "json", value), &rows)
-                .expect("it runs")
-                .concat()
-        })
+        run("p ROW<lat INT, lng INT>", &insert(to, "json", value), &rows).expect("it runs").concat()
     };
     for value in ["p", "ROW(p.lat, 2)"] {
-        assert_eq!(
-            inserted("p ROW<lat INT, lon DOUBLE>", value),
-            [r#"{"p":{"lat":1,"lon":2.0}}"#; 2]
-        );
+        assert_eq!(inserted("p ROW<lat INT, lon DOUBLE>", value), r#"{"p":{"lat":1,"lon":2.0}}"#);
     }
-    let by_name_and_position = [r#"{"p":{"lng":2,"lat":1}}"#, r#"{"p":{"lng":1,"lat":2}}"#];
-    assert_eq!(inserted("p ROW<lng INT, lat INT>", "p"), by_name_and_position);
+    assert_eq!(inserted("p ROW<lng INT, lat INT>", "p"), r#"{"p":{"lng":1,"lat":2}}"#);
 }
 
 #[test]
 fn an_insert_does_not_change_the_meaning_of_a_value() {
     let rows = [json!({"n": [1], "d": "-Infinity"}), json!({"n": [3_000_000_000_u32], "d": 1.5})];
-    let inserted = |semantics, to, format, value| {
-        run(
-            semantics,
-            "n ARRAY<BIGINT>, d DOUBLE, ts TIMESTAMP(3)",
-            &insert(to, format, value),
-            &rows,
-        )
+    let inserted = |to, format, value| {
+        run("n ARRAY<BIGINT>, d DOUBLE, ts TIMESTAMP(3)", &insert(to, format, value), &rows)
     };
     for (to, value) in [("v BIGINT", "ts"), ("v TIMESTAMP(3)", "n[1]"), ("v INT", "d")] {
-        assert!(
-            inserted(Semantics::Flink, to, "json", value)
-                .is_err_and(|it| it.contains("by position"))
-        );
-        assert!(inserted(Semantics::Legacy, to, "json", value).is_ok());
+        assert!(inserted(to, "json", value).is_err_and(|it| it.contains("by position")));
     }
-    let results = inserted(Semantics::Flink, "v ARRAY<INT>", "json", "n").expect("it runs");
+    let results = inserted("v ARRAY<INT>", "json", "n").expect("it runs");
     assert!(
         results[0] == r#"{"v":[1]}"# && results[1].contains("3000000000 does not fit into INT")
     );
-    assert_eq!(
-        inserted(Semantics::Flink, "v DOUBLE", "csv", "d").expect("it runs"),
-        ["-Infinity", "1.5"]
-    );
+    assert_eq!(inserted("v DOUBLE", "csv", "d").expect("it runs"), ["-Infinity", "1.5"]);
 }
 
 #[test]
-fn legacy_queries_keep_their_meaning_and_get_new_functions() {
+fn functions_that_datafusion_also_has_give_flinks_results() {
     let rows = [json!({"s": "plant", "d": "NaN", "ts": "2026-01-04 15:04:05.678"})];
     let hour = json!("2026-01-04 15:00:00.000");
     let cases = [
-        ("CONCAT(s, NULL)", json!("plant"), json!(null)),
-        ("SUBSTRING(s, 0, 3)", json!("pl"), json!("pla")),
-        ("0.1 + 0.2 = 0.3", json!(false), json!(true)),
-        ("d", json!(null), json!("NaN")),
-        ("EXTRACT(DOW FROM ts)", json!(0), json!(1)),
-        ("FLOOR(ts TO HOUR)", hour.clone(), hour.clone()),
-        ("TO_TIMESTAMP(DATE_FORMAT(ts, 'yyyy-MM-dd HH'), 'yyyy-MM-dd HH')", hour.clone(), hour),
-        ("JSON_VALUE(JSON_OBJECT('a.b' VALUE 7), '$[''a.b'']' RETURNING INT)", json!(7), json!(7)),
-        ("CURRENT_TIMESTAMP > ts AND LENGTH(MD5(SUBSTR(s, 2))) = 32", json!(true), json!(true)),
-        ("SPLIT_PART(s, 'a', 2) || LIST_SLICE(ARRAY[1, 2], 2, 2)[1]", json!("nt2"), json!("nt2")),
+        ("CONCAT(s, NULL)", json!(null)),
+        ("SUBSTRING(s, 0, 3)", json!("pla")),
+        ("0.1 + 0.2 = 0.3", json!(true)),
+        ("d", json!("NaN")),
+        ("EXTRACT(DOW FROM ts)", json!(1)),
+        ("FLOOR(ts TO HOUR)", hour.clone()),
+        ("TO_TIMESTAMP(DATE_FORMAT(ts, 'yyyy-MM-dd HH'), 'yyyy-MM-dd HH')", hour),
+        ("JSON_VALUE(JSON_OBJECT('a.b' VALUE 7), '$[''a.b'']' RETURNING INT)", json!(7)),
+        ("CURRENT_TIMESTAMP > ts AND LENGTH(MD5(SUBSTR(s, 2))) = 32", json!(true)),
+        ("SPLIT_PART(s, 'a', 2) || LIST_SLICE(ARRAY[1, 2], 2, 2)[1]", json!("nt2")),
     ];
-    for (expression, legacy, flink) in cases {
+    for (expression, v) in cases {
         let sql = format!("SELECT {expression} AS v FROM t");
-        let results = BOTH.map(|it| run(it, "s STRING, d DOUBLE, ts TIMESTAMP(3)", &sql, &rows));
-        assert_eq!(
-            results,
-            [legacy, flink].map(|v| Ok(vec![json!({"v": v}).to_string()])),
-            "{sql}"
-        );
+        let results = run("s STRING, d DOUBLE, ts TIMESTAMP(3)", &sql, &rows);
+        assert_eq!(results, Ok(vec![json!({"v": v}).to_string()]), "{sql}");
     }
 }
 
 #[test]
-fn refused_expressions_have_an_alternative_and_run_in_legacy_queries() {
+fn refused_expressions_have_an_alternative() {
     let rows = [Some("b"), None, Some("a"), Some("b")].map(|s| json!({"s": s}));
-    let select = |semantics, expression: &str| {
+    let select = |expression: &str| {
         let sql = format!(
             "SELECT {expression} AS v FROM TUMBLE(TABLE t, DESCRIPTOR(w), INTERVAL '1' DAY)
              GROUP BY window_end"
         );
-        run(semantics, "s STRING, w AS PROCTIME()", &sql, &rows)
+        run("s STRING, w AS PROCTIME()", &sql, &rows)
     };
     let time = json!("2026-01-04 00:00:00.000");
     let cases = [
@@ -152,8 +117,8 @@ fn refused_expressions_have_an_alternative_and_run_in_legacy_queries() {
         ),
     ];
     for (refused, alternative, v) in cases {
-        assert_eq!(BOTH.map(|it| select(it, refused).is_ok()), [true, false], "{refused}");
-        assert_eq!(select(Semantics::Flink, alternative), Ok(vec![json!({"v": v}).to_string()]));
+        assert!(select(refused).is_err(), "{refused}");
+        assert_eq!(select(alternative), Ok(vec![json!({"v": v}).to_string()]));
     }
 }
 
@@ -170,10 +135,9 @@ fn timestamps_of_other_precisions_are_not_converted_to_text() {
         ("r ROW<a TIMESTAMP>", "SELECT CAST(r.a AS STRING) AS v FROM t", false),
         (&format!("n INT, a AS {literal}"), text, false),
     ] {
-        let result = run(Semantics::Flink, columns, sql, &[]);
+        let result = run(columns, sql, &[]);
         assert_eq!(result.is_ok(), is_accepted, "{columns}: {result:?}");
         assert!(result.err().is_none_or(|why| why.contains("three decimal places")), "{columns}");
-        assert!(run(Semantics::Legacy, columns, sql, &[]).is_ok(), "{columns}");
     }
 }
 
@@ -205,7 +169,6 @@ fn expressions_know_their_types_in_every_clause() {
     ];
     for (sql, expected) in cases {
         let results = run(
-            Semantics::Flink,
             "n INT, d DOUBLE, r ROW<x INT>, rate AS 0.1, w AS PROCTIME()",
             &sql,
             &[json!({"n": 3, "d": 2.5, "r": {"x": 4}})],
@@ -224,9 +187,9 @@ fn explanations_have_no_debug_output() {
         k FROM a WHERE v + 1 --; k FROM a WHERE SUM(k + 1) > 1 --; k + 1, COUNT(*) FROM a GROUP BY v + 1 --; \
         k + 1 AS x, v + 1 AS x; k FROM a PIVOT (SUM(v) FOR k IN (1)) --; 1 FROM a CROSS APPLY b --";
     let mut unclear = Vec::new();
-    for (mistake, semantics) in mistakes.split("; ").flat_map(|it| BOTH.map(|both| (it, both))) {
+    for mistake in mistakes.split("; ") {
         let sql = format!("{TABLES} SELECT {mistake} FROM a");
-        let problem = execute(&sql, JobKind::Check, semantics, &mut Broker::new(vec![], 0)).err();
+        let problem = execute(&sql, JobKind::Check, &mut Broker::new(vec![], 0)).err();
         let message = problem.unwrap_or_default().message;
         if !is_clear(&message) {
             unclear.push(format!("{mistake}: {message}"));

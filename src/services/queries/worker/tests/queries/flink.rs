@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{Broker, JobKind, Semantics, execute};
+use super::{Broker, JobKind, execute};
 
 /// Where Flink has failed.
 const ERROR: &str = "\"!\"";
@@ -77,7 +77,7 @@ fn run(header: &Header, case: &Case) -> Result<Broker, Problem> {
     );
     let bodies = rows.iter().map(|row| row.to_string().into()).collect();
     let mut broker = Broker::new(vec![("a", bodies)], 1_000);
-    execute(&sql, JobKind::Preview, Semantics::Flink, &mut broker).map(|()| broker)
+    execute(&sql, JobKind::Preview, &mut broker).map(|()| broker)
 }
 
 /// Isthmus has one type for text, and one for timestamps.

@@ -3,6 +3,7 @@
 mod broker;
 mod conversions;
 mod flink;
+mod legacy_state;
 mod over;
 mod pipelines;
 mod recovery;
@@ -11,7 +12,7 @@ mod results;
 mod syntax;
 mod time;
 
-use isthmus_query_protocol::{JobKind, Semantics};
+use isthmus_query_protocol::JobKind;
 use isthmus_sql::job::execute;
 
 use self::broker::Broker;
@@ -27,17 +28,9 @@ CREATE TABLE o (line STRING) WITH ('connector' = 'queue', 'queue' = 'o', 'format
 
 /// Runs a query to its end, again after each kill. Returns its results and rejected records, sorted.
 fn finish(sql: &str, broker: &mut Broker) -> Vec<(Option<usize>, String)> {
-    finish_with(Semantics::Flink, sql, broker)
-}
-
-fn finish_with(
-    semantics: Semantics,
-    sql: &str,
-    broker: &mut Broker,
-) -> Vec<(Option<usize>, String)> {
     while !broker.is_finished {
         assert!(broker.jobs < 100, "the query makes no progress");
-        if let Err(problem) = execute(sql, JobKind::Query, semantics, broker) {
+        if let Err(problem) = execute(sql, JobKind::Query, broker) {
             assert_eq!(problem.message, "killed");
         }
     }

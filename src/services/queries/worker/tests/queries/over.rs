@@ -1,6 +1,6 @@
 //! `LAG` and `OVER` aggregates: frames, expiry and the size of their state.
 
-use super::{Broker, JobKind, Semantics, TABLES, execute, finish};
+use super::{Broker, JobKind, TABLES, execute, finish};
 
 /// Each row has `k`, `v` and `ts`.
 fn broker(rows: impl IntoIterator<Item = (i64, i64, i64)>, read_max: usize) -> Broker {
@@ -70,7 +70,7 @@ fn the_state_grows_neither_with_rows_nor_with_expired_keys() {
         let mut broker = broker((0..10_001).map(row), 2_500);
         while broker.counts.read < 10_000 {
             (broker.failing_commit, broker.jobs) = (Some(1), 1);
-            execute(&script(&[call], frame), JobKind::Query, Semantics::Flink, &mut broker)
+            execute(&script(&[call], frame), JobKind::Query, &mut broker)
                 .expect_err("it is killed");
         }
         assert!(!broker.is_finished && broker.state.len() < 10_000, "{}", broker.state.len());

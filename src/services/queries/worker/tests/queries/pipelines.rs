@@ -8,7 +8,7 @@ use isthmus_query_protocol::frame::{self, Record};
 use isthmus_query_protocol::{Endpoint, Fetched, Partition, Plan, Read, Upstream};
 use isthmus_sql::job::Requests;
 
-use super::{Broker, JobKind, Semantics, execute};
+use super::{Broker, JobKind, execute};
 
 const START_MS: u64 = 1_800_000_000_000;
 const SPAN_MS: u64 = 600_000;
@@ -102,7 +102,7 @@ impl World {
     fn run(&mut self, stage: usize, reads: u64) {
         (self.running, self.reads_left) = (stage, reads);
         let sql = self.stages[stage].sql.clone();
-        let problem = execute(&sql, JobKind::Query, Semantics::Flink, self).expect_err("killed");
+        let problem = execute(&sql, JobKind::Query, self).expect_err("killed");
         assert_eq!(problem.message, "killed");
     }
 }

@@ -1,6 +1,6 @@
 //! Results depend neither on how records are batched nor on where a job is killed.
 
-use super::{Broker, Semantics, TABLES, finish, finish_with};
+use super::{Broker, TABLES, finish};
 
 const TUMBLE: &str = "TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '5' SECOND)";
 
@@ -159,16 +159,16 @@ fn the_bytes_of_checkpoints_grow_with_the_input_and_no_faster() {
     }
 }
 
-/// Guards against a new DataFusion or Arrow that changes the state of an aggregate.
+/// Guards against a new DataFusion or Arrow that changes the state of an aggregate. The checkpoint
+/// has the legacy semantics.
 #[test]
 fn a_checkpoint_of_format_1_is_restored() {
     let sql = committing_often(&every_operator());
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/queries/format-1.state");
     let mut broker = Broker::new(streams(7, 160), 20);
     (broker.failing_commit, broker.jobs) = (Some(3), 1);
-    isthmus_sql::job::execute(&sql, super::JobKind::Query, Semantics::Legacy, &mut broker)
-        .expect_err("it is killed");
+    isthmus_sql::job::execute(&sql, super::JobKind::Query, &mut broker).expect_err("it is killed");
     (broker.state, broker.failing_commit) = (std::fs::read(path).expect("the checkpoint"), None);
-    let results = |broker: &mut Broker| finish_with(Semantics::Legacy, &sql, broker);
-    assert!(results(&mut broker) == results(&mut Broker::new(streams(7, 160), 20)));
+    broker.has_legacy_state = true;
+    assert_same(&finish(&sql, &mut broker), &finish(&sql, &mut Broker::new(streams(7, 160), 20)));
 }

@@ -1,6 +1,6 @@
 //! A query that cannot run is refused with a reason and a position.
 
-use super::{Broker, JobKind, Semantics, TABLES, execute};
+use super::{Broker, JobKind, TABLES, execute};
 
 #[test]
 fn refusals_say_what_and_where() {
@@ -94,8 +94,7 @@ fn refusals_say_what_and_where() {
     let mut wrong = Vec::new();
     for (marked, reason) in cases {
         let sql = format!("\u{feff}{TABLES}{}", marked.replace('^', "")).replace('\n', "\r\n");
-        let problem =
-            execute(&sql, JobKind::Check, Semantics::Flink, &mut Broker::new(vec![], 0)).err();
+        let problem = execute(&sql, JobKind::Check, &mut Broker::new(vec![], 0)).err();
         let problem = problem.unwrap_or_default();
         let position = (Some(4), marked.find('^').map(|at| at as u64 + 1));
         if !problem.message.contains(reason) || (problem.line, problem.column) != position {

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{Broker, JobKind, Semantics, TABLES, execute};
+use super::{Broker, JobKind, TABLES, execute};
 
 /// The results of the last statement, and the reasons and offsets of rejected records.
 fn preview(sql: &str, bodies: &[&[u8]]) -> (Vec<Value>, Vec<Value>) {
     let mut broker = Broker::new(vec![("a", bodies.iter().map(|it| it.to_vec()).collect())], 100);
-    execute(sql, JobKind::Preview, Semantics::Flink, &mut broker).expect("it runs");
+    execute(sql, JobKind::Preview, &mut broker).expect("it runs");
     let (results, rejected): (Vec<_>, _) = broker.results.iter().partition(|it| it.0.is_some());
     let parse = |(_, body): &(_, String)| serde_json::from_str::<Value>(body).expect("JSON");
     let rejected = rejected.into_iter().map(parse).map(|it| json!([it["reason"], it["offset"]]));
@@ -46,7 +46,7 @@ fn csv_is_read_and_written_with_quotes() {
            INSERT INTO o SELECT s, n FROM t";
     let bodies = ["1;0;\"a,\"\"b\"\"\n\"\r\n", "2;0;\"open", "3;0;x\n4;0;y", "5;0", ";0;z", "\n"];
     let mut broker = Broker::new(vec![("a", bodies.map(|it| it.into()).to_vec())], 100);
-    execute(&sql, JobKind::Query, Semantics::Flink, &mut broker).expect("it runs");
+    execute(&sql, JobKind::Query, &mut broker).expect("it runs");
     let results = broker.results.iter().filter(|it| it.0.is_some()).map(|it| it.1.as_str());
     assert_eq!(results.collect::<Vec<_>>(), ["\"a,\"\"b\"\"\n\",1", "z,"]);
     assert_eq!(broker.counts.unreadable, 4);

@@ -6,7 +6,7 @@ use isthmus_query_protocol::{Fetched, Partition, Read};
 use isthmus_sql::job::Requests;
 use serde_json::Value;
 
-use super::{Broker, JobKind, Semantics, execute};
+use super::{Broker, JobKind, execute};
 
 /// Times in these tests are seconds since this one, a full hour.
 const START_S: i64 = 1_800_000_000;
@@ -90,12 +90,8 @@ impl Timeline {
 
     /// Runs a job until it is killed at `until`. Returns all results so far.
     fn run(&mut self, sql: &str, until: i64) -> Vec<i64> {
-        self.run_with(Semantics::Flink, sql, until)
-    }
-
-    fn run_with(&mut self, semantics: Semantics, sql: &str, until: i64) -> Vec<i64> {
         self.until = until;
-        let problem = execute(sql, JobKind::Query, semantics, self).expect_err("it is killed");
+        let problem = execute(sql, JobKind::Query, self).expect_err("it is killed");
         assert_eq!(problem.message, "killed");
         let results = self.broker.results.iter().filter(|it| it.0 == Some(0));
         results.map(|it| it.1.parse().expect("a number")).collect()
@@ -249,12 +245,10 @@ fn an_import_beside_a_live_shard_is_waited_for() {
 #[test]
 fn where_clocks_are_trusted_a_late_record_names_the_fastest() {
     let unlimited = ", 'scan.watermark.max-ahead' = '0'";
-    for (semantics, options) in [(Semantics::Legacy, ""), (Semantics::Flink, unlimited)] {
-        let mut timeline = with_fast_clock(3_600);
-        timeline.run_with(semantics, &script(options, COUNT), 200);
-        assert_eq!((timeline.broker.counts.late, timeline.broker.counts.unreadable), (20, 0));
-        assert!(timeline.rejected()[0]["error"].to_string().contains("from the key 'fast'"));
-    }
+    let mut timeline = with_fast_clock(3_600);
+    timeline.run(&script(unlimited, COUNT), 200);
+    assert_eq!((timeline.broker.counts.late, timeline.broker.counts.unreadable), (20, 0));
+    assert!(timeline.rejected()[0]["error"].to_string().contains("from the key 'fast'"));
 }
 
 #[test]

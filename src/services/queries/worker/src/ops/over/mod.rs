@@ -15,6 +15,7 @@ use isthmus_query_protocol::Format;
 use self::history::History;
 use super::aggregate::Call;
 use super::keys::RowCodec;
+use super::layout::{self, Layout, Part};
 use super::{BATCH_ROWS, Closing, Operator, Out, ROW_BYTES, batch, next_batch, take, times};
 use crate::output::Encoder;
 use crate::problem;
@@ -245,5 +246,25 @@ impl Operator for Over {
             self.put_history(keys.row(row).into(), history);
         }
         Ok(())
+    }
+
+    fn layout(&self, part: Part, inputs: &[Layout]) -> Result<Layout> {
+        let (mut rows, mut totals) = (inputs[0].clone(), Layout::new());
+        let history = self.width + self.key_width;
+        for function in &self.functions {
+            let Function::Aggregate(call, frame) = function else { continue };
+            layout::assign(&mut rows[history..], call);
+            if let Frame::Unbounded { .. } = frame {
+                totals.extend(layout::state(call)?);
+            }
+        }
+        if part != Part::State(HISTORIES) {
+            return Ok(rows);
+        }
+        let mut lists = rows.split_off(history);
+        for column in &mut lists {
+            column.kind = DataType::new_list(column.kind.clone(), true);
+        }
+        Ok([rows.split_off(self.width), layout::values([DataType::UInt64]), lists, totals].concat())
     }
 }
