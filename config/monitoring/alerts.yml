@@ -244,10 +244,10 @@ groups:
           summary: "Upstreams or mesh members whose links cannot forward messages: {{ $value }}"
           description: *details
       - alert: IsthmusFederationMessagesAtRisk
-        expr: isthmus_findings{kind=~"federation_diverting|buffer_policy", severity!="note"} > 0
+        expr: isthmus_findings{kind="federation_diverting", severity!="note"} > 0
         labels: *by_severity
         annotations:
-          summary: "Full queues that links skip, or policies that can discard messages in transit: {{ $value }}"
+          summary: "Full queues that links skip: {{ $value }}"
           description: *details
       - alert: IsthmusFederationInactive
         expr: isthmus_findings{kind=~"federation_paused|unknown_upstream", severity!="note"} > 0
@@ -362,18 +362,6 @@ groups:
         labels: *by_severity
         annotations:
           summary: "Delivery streams whose database lost committed records: {{ $value }}"
-          description: *details
-      - alert: IsthmusDeliveryStreamTimeZone
-        expr: isthmus_findings{kind="delivery_stream_time_zone", severity!="note"} > 0
-        labels: *by_severity
-        annotations:
-          summary: "Delivery streams that do not load times as UTC: {{ $value }}"
-          description: *details
-      - alert: IsthmusDeliveryStreamIdentity
-        expr: isthmus_findings{kind="delivery_stream_identity", severity!="note"} > 0
-        labels: *by_severity
-        annotations:
-          summary: "Delivery streams that replace the records' IDs: {{ $value }}"
           description: *details
       - alert: IsthmusDeliveryStreamFailing
         expr: isthmus_findings{kind="delivery_stream_failing", severity!="note"} > 0

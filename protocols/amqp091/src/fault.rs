@@ -120,14 +120,12 @@ impl Fault {
             CommandError::NotFound(text) => (ReplyCode::NotFound, text),
             CommandError::Precondition(text)
             | CommandError::Inequivalent(text)
-            | CommandError::DefinitionNeedsUpgrade(text)
+            | CommandError::NeedsUpgrade(text)
             | CommandError::Invalid(text)
             | CommandError::Limit(text) => (ReplyCode::PreconditionFailed, text),
             CommandError::Locked(text) => (ReplyCode::ResourceLocked, text),
             CommandError::Refused(text) => (ReplyCode::AccessRefused, text),
-            CommandError::NotImplemented(text) | CommandError::FeatureNeedsUpgrade(text) => {
-                (ReplyCode::NotImplemented, text)
-            }
+            CommandError::NotImplemented(text) => (ReplyCode::NotImplemented, text),
             // Clients reconnect after this code, and find whoever leads then.
             CommandError::NotLeader | CommandError::Unavailable(_) => {
                 return Fault::new(ReplyCode::ConnectionForced, error.to_string());

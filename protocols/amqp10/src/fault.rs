@@ -91,13 +91,11 @@ impl From<CommandError> for Fault {
             CommandError::NotFound(_) => NOT_FOUND,
             CommandError::Precondition(_)
             | CommandError::Inequivalent(_)
-            | CommandError::DefinitionNeedsUpgrade(_) => PRECONDITION_FAILED,
+            | CommandError::NeedsUpgrade(_) => PRECONDITION_FAILED,
             CommandError::Locked(_) => RESOURCE_LOCKED,
             CommandError::Refused(_) => UNAUTHORIZED,
             CommandError::Invalid(_) => INVALID_FIELD,
-            CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_) => {
-                NOT_IMPLEMENTED
-            }
+            CommandError::NotImplemented(_) => NOT_IMPLEMENTED,
             CommandError::Limit(_) => LIMIT_EXCEEDED,
             CommandError::NotLeader | CommandError::Unavailable(_) => FORCED,
         };

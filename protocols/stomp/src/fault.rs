@@ -45,13 +45,11 @@ impl Fault {
             CommandError::NotFound(_) => "Not found",
             CommandError::Precondition(_)
             | CommandError::Inequivalent(_)
-            | CommandError::DefinitionNeedsUpgrade(_) => "Precondition failed",
+            | CommandError::NeedsUpgrade(_) => "Precondition failed",
             CommandError::Locked(_) => "Resource locked",
             CommandError::Refused(_) => "Access refused",
             CommandError::Invalid(_) => "Invalid request",
-            CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_) => {
-                "Not implemented"
-            }
+            CommandError::NotImplemented(_) => "Not implemented",
             CommandError::Limit(_) => "Limit reached",
             CommandError::NotLeader | CommandError::Unavailable(_) => "Try again",
         };

@@ -419,21 +419,12 @@ impl Broker {
         FormatStatus::new(&self.0.formats.borrow(), self.membership())
     }
 
-    /// The format of the log.
-    pub fn format_in_use(&self) -> u32 {
-        self.0.formats.borrow().in_use()
-    }
-
-    /// Waits until the log is in the newest format that this node reads, or for as long as
-    /// `timeout`. A new cluster takes about a second, and until then cannot store what came with
-    /// that format.
-    pub async fn wait_for_newest_format(&self, timeout: Duration) {
-        let newest = self.format().newest;
-        let mut formats = self.0.formats.clone();
-        let begins = formats.wait_for(|formats| formats.in_use() >= newest);
-        if tokio::time::timeout(timeout, begins).await.is_err() {
-            tracing::debug!(newest, "the log is not in the newest format yet");
-        }
+    /// See [`Formats::check_newest`].
+    ///
+    /// # Errors
+    /// While a member of the cluster may still run release 0.5.
+    pub fn check_newest_format(&self, what: &str) -> Result<(), CommandError> {
+        self.0.formats.borrow().check_newest(what)
     }
 
     /// The log of refused clients, for those as well who are refused before they are served

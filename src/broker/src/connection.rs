@@ -24,7 +24,6 @@ use std::time::Duration;
 use isthmus_contract::{
     CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
 };
-use isthmus_core::Settings;
 use isthmus_model::advisory::REPORTS;
 use isthmus_model::presence::Disconnect;
 use isthmus_model::{CommandError, Encodings, SHARED_BODY_DIVISOR, SessionId, Time, Token};
@@ -93,7 +92,6 @@ pub(crate) struct Common {
     pub(crate) authenticate: Arc<dyn Authenticate>,
     pub(crate) delivery_checks: Option<Arc<DeliveryChecks>>,
     pub(crate) checks_subscriptions: bool,
-    pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) registry: Arc<Registry>,
     /// Bytes published and not confirmed at which a connection is read no further.
     pub(crate) publish_bytes_max: u64,

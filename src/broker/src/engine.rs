@@ -37,7 +37,7 @@ use isthmus_core::{
 };
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
-use isthmus_upgrade::{Notice, Upgrade};
+use isthmus_upgrade::{Notice, Upgrade, adapt_to_format};
 use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
@@ -380,11 +380,12 @@ impl Engine {
             Input::NoMajority | Input::Tick => {}
             Input::Inspect(inspect) => inspect(self),
             Input::Commands { session, commands } if !is_held => {
-                for command in commands {
+                for mut command in commands {
                     let Role::Leading(leading) = &mut self.role else { return };
                     if leading.outage.is_some() {
                         return;
                     }
+                    adapt_to_format(&self.state_machine.ledger, &mut command);
                     if let Some(notes) = &mut leading.notes {
                         notes.command(session, &command);
                     }

@@ -109,10 +109,8 @@ pub use formats::FormatStatus;
 pub use generations::Generations;
 pub use isthmus_core::fan_out::FAN_OUT_SLICE;
 pub use isthmus_core::policy::Policy;
-pub use isthmus_core::stream::{FIREHOSE_OFFSET_PREFIX, firehose_backlog_limit};
-pub use isthmus_core::{
-    AuditStamp, Definition, DefinitionChange, FORMAT_4, FORMAT_5, FORMAT_6, Federated, Settings,
-};
+pub use isthmus_core::stream::FIREHOSE_OFFSET_PREFIX;
+pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
     ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, PolicyImpact,
     Receivers, RetainedUsage, Room, ShareOptions, TrashItem, Whereabouts, YIELDING_CONSUMER,

@@ -92,10 +92,6 @@ pub struct CertificateIdentity {
     /// The same as RabbitMQ and openssl write it, if that differs: with hexadecimal escapes for
     /// characters beyond ASCII.
     pub subject_in_ascii: Option<String>,
-    /// The subject as the first releases wrote it, like `O=Works, CN=a`. `None` if that is the same,
-    /// or if an attribute has a character that must be escaped: then another subject could have the
-    /// same text.
-    pub subject_unescaped: Option<String>,
     /// The subject's common name.
     pub common_name: Option<String>,
     /// The DNS names among the subject's alternative names, in their order.

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 /// needs [`ExchangeKinds`].
 pub(crate) struct Prefilter {
     readers: Readers,
-    typed_selectors: AtomicBool,
     /// Spares publishers the lock in a broker without filters.
     has_filters: AtomicBool,
     is_watched: AtomicBool,
@@ -37,15 +36,13 @@ impl ExchangeKinds {
 
 impl Prefilter {
     pub(crate) fn new(readers: Readers) -> Prefilter {
-        let (typed_selectors, has_filters, is_watched) = Default::default();
-        Prefilter { readers, typed_selectors, has_filters, is_watched, topology: Mutex::default() }
+        let (has_filters, is_watched) = Default::default();
+        Prefilter { readers, has_filters, is_watched, topology: Mutex::default() }
     }
 
     /// How the leader reads messages for routing.
     pub(crate) fn readers(&self) -> Readers {
-        let mut readers = self.readers;
-        readers.context.typed_selectors = self.typed_selectors.load(Ordering::Relaxed);
-        readers
+        self.readers
     }
 
     /// Follows the leader's topology. Called in each turn, before clients are answered.
@@ -54,7 +51,6 @@ impl Prefilter {
         if !current.has_had_filters() && !self.is_watched.load(Ordering::Relaxed) {
             return;
         }
-        self.typed_selectors.store(dispatcher.has_typed_selectors(), Ordering::Relaxed);
         let mut topology = self.topology.lock();
         if topology.as_ref().is_none_or(|old| old.revision() != current.revision()) {
             *topology = Some(current.clone());

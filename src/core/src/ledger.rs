@@ -1,6 +1,5 @@
 //! The ledger: the state that every replica derives from the log.
 
-mod behaviours;
 mod catch_up;
 mod clients;
 mod fan_outs;
@@ -42,9 +41,7 @@ use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, R
 
 pub use self::catch_up::Omitted;
 pub(crate) use self::clients::client_bytes;
-pub use self::formats::{
-    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard,
-};
+pub use self::formats::{FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::memory::{Sharing, Unpaged};
 use self::restore::Restoring;
 pub use self::salvage::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

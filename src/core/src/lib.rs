@@ -54,7 +54,7 @@ pub use dispatcher::{
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement, Recalled};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};
 pub use ledger::{
-    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard,
-    Ledger, Omitted, PagingScope, QueueLedger, Settings, StoredEnds,
+    FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted, PagingScope,
+    QueueLedger, Settings, StoredEnds,
 };
 pub use runs::{MessageRun, Part, RunMap};

@@ -9,8 +9,6 @@ use crate::{Annotations, Batch, Record, Sequence, Time};
 /// What a filter knows beside the message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FilterContext {
-    /// Not read. Goes with its last writer.
-    pub typed_selectors: bool,
     /// When the message arrived, in Unix time.
     pub arrived_at: Time,
 }

@@ -166,8 +166,6 @@ pub struct QueueDescription {
     pub arguments: Table,
     /// The options in effect.
     pub options: Box<crate::QueueOptions>,
-    /// Not read. Goes with its last writer.
-    pub jms_dead_letters: bool,
 }
 
 /// Attributes of queues that the broker itself acts on. Endpoints may keep others beside them.

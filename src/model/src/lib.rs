@@ -1,6 +1,5 @@
 //! Messages, identifiers, outcomes and limits: what every other crate of Isthmus speaks of.
 //!
-//! Nothing here knows of a protocol, of a queue's behaviour, of files or of sockets. A message is
 //! kept as its publisher encoded it: a [`Batch`] holds one reference-counted chunk of bytes and
 //! small fixed [`Record`]s of offsets into it, so that messages move in batches and a body is
 //! never copied on its way from one connection to any number of others.
@@ -8,7 +7,6 @@
 mod access;
 pub mod advisory;
 mod batch_builder;
-mod behaviour;
 pub mod binding;
 pub mod block;
 mod calendar;
@@ -55,7 +53,6 @@ mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
 pub use batch_builder::{BatchBuilder, RecordAddress, RecordOptions};
-pub use behaviour::{Behaviour, Behaviours};
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use calendar::{Calendar, ClockCorrection};
 pub use client::{
@@ -84,7 +81,7 @@ pub use message::{
 pub use outcome::{Outcome, Settlement};
 pub use problem::ClientProblem;
 pub use properties::Properties;
-pub use reply::{CommandError, DetachReason, NOT_YET, PublishException, PublishRefusal, Reply};
+pub use reply::{CommandError, DetachReason, PublishException, PublishRefusal, Reply};
 pub use request::{Attach, AttachMode, Credit, Recall, TopologyChange};
 pub use schedule::{
     CronZone, SCHEDULED_ANNOTATION_PREFIX, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule,

@@ -144,11 +144,6 @@ pub enum DetachReason {
     ShardEnded,
 }
 
-/// What a refusal ends with where the log of a cluster does not have the format yet that a command
-/// needs.
-pub const NOT_YET: &str = "every node of the cluster must run this release first, and \
-                           `isthmus cluster status` shows which do not";
-
 /// Why a command was refused. Each protocol maps the variant to its own code and passes the text
 /// on where it can.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -159,12 +154,9 @@ pub enum CommandError {
     /// It exists with other properties. Protocols report a failed precondition.
     #[error("{0}")]
     Inequivalent(String),
-    /// Some cluster members cannot read this definition. Protocols report a failed precondition.
+    /// Some cluster members could not read it yet. Protocols report a failed precondition.
     #[error("{0}")]
-    DefinitionNeedsUpgrade(String),
-    /// Some cluster members lack this feature. Protocols report it as not implemented.
-    #[error("{0}")]
-    FeatureNeedsUpgrade(String),
+    NeedsUpgrade(String),
     /// Its state does not allow this: for example, it is in use or not empty.
     #[error("{0}")]
     Precondition(String),
@@ -192,11 +184,6 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// Whether it succeeds once every member of the cluster runs this release.
-    pub fn needs_upgrade(&self) -> bool {
-        matches!(self, Self::DefinitionNeedsUpgrade(_) | Self::FeatureNeedsUpgrade(_))
-    }
-
     /// Whether the request itself was not at fault, and may succeed on a new connection.
     pub fn is_temporary(&self) -> bool {
         matches!(self, CommandError::Unavailable(_) | CommandError::NotLeader)

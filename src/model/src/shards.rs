@@ -303,8 +303,8 @@ pub struct Placed {
     pub first: Offset,
     /// How many.
     pub len: u32,
-    /// Their timeline. `None` before format 5, which may begin before they are committed.
-    pub timeline: Option<Timeline>,
+    /// Their timeline.
+    pub timeline: Timeline,
 }
 
 #[cfg(test)]

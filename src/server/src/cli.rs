@@ -336,7 +336,7 @@ impl Host for Config {
     }
 
     fn network(&self) -> Result<Network, isthmus_outbound::Error> {
-        self.outgoing.network_with_variables()
+        self.outgoing.network().map_err(|error| error.0)
     }
 
     fn check_plan(&self, plan: &mut Plan, source: &str) -> Result<(), ManageError> {

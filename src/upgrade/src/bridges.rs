@@ -75,7 +75,7 @@ fn policies(conversion: &Conversion) -> Policies {
 
 /// What to store instead of the setting `stored` while a member with release 0.5 can still become the
 /// leader. `None` if that release runs it identically.
-pub fn setting_for_format_6(key: &SettingKey, stored: &Table) -> Option<Table> {
+pub(crate) fn setting_for_format_6(key: &SettingKey, stored: &Table) -> Option<Table> {
     Keys::of(key, stored).filter(|keys| keys.is_plain_shovel()).map(holding)
 }
 

@@ -17,13 +17,12 @@ mod stored;
 mod subscriptions;
 mod users;
 
-pub use bridges::setting_for_format_6;
 pub use conversion::Conversion;
 pub use document::convert_document;
 pub use flags::Flag;
 pub use notice::{Action, Notice};
 pub use review::{Review, Route};
-pub use stored::Upgrade;
+pub use stored::{Upgrade, adapt_to_format};
 
 impl Conversion {
     fn run(&mut self) {

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn any_other_is_paused_with_a_value_that_release_0_5_reads() {
-        let (stored, actions) = converted(Origin::Stored, &json!({"sql": AVERAGE, "paused": false}));
+        let (stored, actions) =
+            converted(Origin::Stored, &json!({"sql": AVERAGE, "paused": false}));
         assert_eq!(stored["value"], json!({"sql": AVERAGE, "paused": true, "semantics": "flink"}));
         assert!(stored[REVIEW].as_str().is_some_and(|why| why.contains("the function AVG")));
         assert_eq!(actions, [Action::Pause]);

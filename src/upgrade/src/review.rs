@@ -25,8 +25,8 @@ impl<'l> Review<'l> {
     }
 
     /// The conversion of its definitions.
-    pub fn conversion(self) -> Conversion {
-        Conversion::of_ledger(self.ledger)
+    pub fn conversion(self, is_cluster_member: bool) -> Conversion {
+        Conversion::of_ledger(self.ledger, is_cluster_member && self.allows_rolling_upgrade())
     }
 
     /// Whether a cluster with this data can be upgraded node by node.

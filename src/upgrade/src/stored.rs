@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger};
-use isthmus_model::{SettingKey, SettingKind};
+use isthmus_model::{Command, ManageOp, SettingKey, SettingKind, Table};
 
 use crate::conversion::Origin;
-use crate::{Conversion, Flag, Notice};
+use crate::{Conversion, Flag, Notice, bridges};
 
 /// The setting with which releases 0.3 to 0.5 remember to enable the flags of a new cluster.
 const NEW_DATA: &str = "data.new";
@@ -40,38 +40,47 @@ impl Upgrade {
     fn to(ledger: &Ledger, format: u32) -> Upgrade {
         let (settings, keeps_format_6) = (ledger.settings(), format == FORMAT_6);
         let mut upgrade = Upgrade { format, ..Upgrade::default() };
-        let mut set = |key: &SettingKey, value| {
-            upgrade.facts.push(Fact::Setting { key: key.clone(), value });
-        };
         // Repeated in each term, because a leader with release 0.5 may have disabled a flag again.
         if ledger.format() < FORMAT_NEWEST && !ledger.topology().vhosts().is_empty() {
-            let conversion = Conversion::of_ledger_in(ledger, keeps_format_6);
-            conversion.changes().for_each(|(key, value)| set(key, Some(Arc::clone(value))));
+            let conversion = Conversion::of_ledger(ledger, keeps_format_6);
+            upgrade.facts = conversion.attribute_facts(ledger);
+            conversion.changes().for_each(|(key, value)| upgrade.set(key, Some(Arc::clone(value))));
             upgrade.notices = conversion.notices().to_vec();
         }
         if keeps_format_6 {
             // Members with release 0.5 then behave like this one.
             let keys = Flag::ALL.iter().map(|flag| flag.key());
             let disabled = keys.filter(|key| settings.get(key).is_none());
-            disabled.for_each(|key| set(&key, Some(Arc::default())));
+            disabled.for_each(|key| upgrade.set(&key, Some(Arc::default())));
         } else {
-            settings.of_kind(SettingKind::Behaviour).for_each(|(key, _)| set(key, None));
+            settings.of_kind(SettingKind::Behaviour).for_each(|(key, _)| upgrade.set(key, None));
         }
         let new_data = SettingKey::global(SettingKind::Parameter, NEW_DATA);
         if settings.get(&new_data).is_some() {
-            set(&new_data, None);
+            upgrade.set(&new_data, None);
         }
         upgrade
+    }
+
+    fn set(&mut self, key: &SettingKey, value: Option<Arc<Table>>) {
+        self.facts.push(Fact::Setting { key: key.clone(), value });
+    }
+}
+
+/// While the log is in format 6, changes `command` so that release 0.5 runs what it stores identically.
+#[inline]
+pub fn adapt_to_format(ledger: &Ledger, command: &mut Command) {
+    if let Command::Manage { op: ManageOp::Set { key, value: Some(value) }, .. } = command
+        && ledger.format() == FORMAT_6
+        && let Some(adapted) = bridges::setting_for_format_6(key, value)
+    {
+        *value = Arc::new(adapted);
     }
 }
 
 impl Conversion {
-    /// What a single node would convert in a ledger before format 7.
-    pub fn of_ledger(ledger: &Ledger) -> Conversion {
-        Conversion::of_ledger_in(ledger, false)
-    }
-
-    fn of_ledger_in(ledger: &Ledger, keeps_format_6: bool) -> Conversion {
+    /// Converts the definitions of a ledger before format 7.
+    pub(crate) fn of_ledger(ledger: &Ledger, keeps_format_6: bool) -> Conversion {
         let settings = ledger.settings();
         let disabled = Flag::ALL.iter().copied().filter(|flag| settings.get(&flag.key()).is_none());
         let mut conversion = Conversion::new(Origin::Stored, disabled.collect());

@@ -83,7 +83,7 @@ pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
         mailer: None,
         lambda: None,
         mobile: Default::default(),
-        signs_for_queues: Some(false),
+        signs_for_queues: false,
         certificate_url: None,
         topics_max: usize::MAX,
         subscriptions_max: usize::MAX,

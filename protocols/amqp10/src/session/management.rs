@@ -183,15 +183,12 @@ fn binding_list(def: &BindingDef, found: &[Table]) -> Encoded {
 
 fn status_of(error: &CommandError) -> u16 {
     match error {
-        CommandError::Invalid(_)
-        | CommandError::Locked(_)
-        | CommandError::NotImplemented(_)
-        | CommandError::FeatureNeedsUpgrade(_) => 400,
+        CommandError::Invalid(_) | CommandError::Locked(_) | CommandError::NotImplemented(_) => 400,
         CommandError::Refused(_) | CommandError::Limit(_) => 403,
         CommandError::NotFound(_) => 404,
         CommandError::Precondition(_)
         | CommandError::Inequivalent(_)
-        | CommandError::DefinitionNeedsUpgrade(_) => 409,
+        | CommandError::NeedsUpgrade(_) => 409,
         CommandError::NotLeader | CommandError::Unavailable(_) => 503,
     }
 }

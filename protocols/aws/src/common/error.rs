@@ -323,8 +323,7 @@ impl From<CommandError> for Error {
             }
             CommandError::Precondition(why)
             | CommandError::Inequivalent(why)
-            | CommandError::DefinitionNeedsUpgrade(why)
-            | CommandError::FeatureNeedsUpgrade(why)
+            | CommandError::NeedsUpgrade(why)
             | CommandError::Invalid(why) => Error::new(Code::InvalidParameterValue, why),
             CommandError::NotImplemented(why) => Error::new(Code::UnsupportedOperation, why),
             CommandError::Limit(why) => Error::new(Code::RequestThrottled, why),

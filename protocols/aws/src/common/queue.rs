@@ -275,7 +275,6 @@ mod tests {
             consumers: 0,
             arguments: Table::default(),
             options: Box::new(options),
-            jms_dead_letters: true,
         };
         Queue::new(name, description)
     }

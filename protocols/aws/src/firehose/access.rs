@@ -155,10 +155,10 @@ pub(super) fn check_destination(
     destination: &Destination,
 ) -> Result<(), Error> {
     shared.firehose().sinks.check(destination)?;
-    let format = shared.broker.format();
     // A leader that cannot parse the option would not find the delivery stream, and refuse puts.
-    if destination.names_time_zone() && format.in_use < format.newest {
-        return Err(invalid("CopyOptions: TIMEZONE cannot be used until all nodes are upgraded."));
+    if destination.names_time_zone() {
+        let checked = shared.broker.check_newest_format("CopyOptions: TIMEZONE");
+        checked.map_err(|error| invalid(error.to_string()))?;
     }
     super::schemas::of_destination(shared, vhost, destination).map(drop)
 }

@@ -198,7 +198,7 @@ impl<'a> Shared<'a> {
             redelivered: *redelivered,
             delivery_count: *delivery_count,
             annotations: annotations.as_deref(),
-            context: FilterContext { arrived_at, ..FilterContext::default() },
+            context: FilterContext { arrived_at },
         };
         selector.selects(self.encodings, &candidate)
     }

@@ -106,11 +106,10 @@ impl From<CommandError> for Fault {
             CommandError::Unavailable(_) | CommandError::NotLeader => Code::StreamNotAvailable,
             CommandError::Precondition(_)
             | CommandError::Inequivalent(_)
-            | CommandError::DefinitionNeedsUpgrade(_)
+            | CommandError::NeedsUpgrade(_)
             | CommandError::Locked(_)
             | CommandError::Invalid(_)
             | CommandError::NotImplemented(_)
-            | CommandError::FeatureNeedsUpgrade(_)
             | CommandError::Limit(_) => Code::PreconditionFailed,
         };
         Fault::new(code, error.to_string())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 pub use isthmus_iam::{Identity, Role};
 use isthmus_iam::{Kind, Policy, Tags, check_unique_names, is_name};
-use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table, Value};
+use isthmus_model::{SettingKey, SettingKind, Table, Value};
 use serde_json::Value as Json;
 
 use crate::key_ring::now_ms;
@@ -183,31 +183,6 @@ pub fn table(key: &SettingKey, given: &Json, directory: &Directory) -> Result<Ta
         ]);
     }
     Ok(Table(table))
-}
-
-/// Checks that the setting of a user or role can be stored before data format 4.
-///
-/// # Errors
-/// If older nodes could not read it.
-pub fn check_before_format_4(table: &Table) -> Result<(), CommandError> {
-    let trust = text(table, TRUST).ok().map(|text| Policy::stored(text, Kind::Trust));
-    let is_new = policies(table).iter().chain(&trust).any(Policy::needs_format_4);
-    refuse_if(is_new || table.get(TAGS).is_some())
-}
-
-/// The same for the attribute `Policy` of a queue.
-///
-/// # Errors
-/// If older nodes could not read it.
-pub fn check_queue_policy_before_format_4(given: &Json) -> Result<(), CommandError> {
-    refuse_if(
-        given.as_str().is_some_and(|text| Policy::stored(text, Kind::Resource).needs_format_4()),
-    )
-}
-
-fn refuse_if(is_new: bool) -> Result<(), CommandError> {
-    let text = || format!("these condition keys or tags cannot be stored yet: {NOT_YET}");
-    if is_new { Err(CommandError::DefinitionNeedsUpgrade(text())) } else { Ok(()) }
 }
 
 /// Checks the attribute `Policy` of a queue.

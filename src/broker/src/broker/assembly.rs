@@ -306,7 +306,6 @@ impl Assembly {
             driver: Arc::clone(&driver),
             authenticate: options.authenticate,
             checks_subscriptions: options.checks_subscriptions,
-            settings: self.settings.subscribe(),
             delivery_checks: options.delivery_checks.map(Arc::new),
             registry,
             publish_bytes_max: options.publish_bytes_max,

@@ -91,7 +91,10 @@ fn history(last: u64, second_term: u64, body: usize) -> Vec<Logged> {
         let (term, begun) = if is_second { (2, second_term) } else { (1, 2) };
         let place = LogPosition { term, number: index - begun };
         let facts = match index {
-            2 => [Fact::Term(term)].into_iter().chain(Ledger::new().newest_format()).collect(),
+            2 => [Fact::Term(term)]
+                .into_iter()
+                .chain(Ledger::new().switch_to(isthmus_core::FORMAT_NEWEST))
+                .collect(),
             _ if place.number == 0 => vec![Fact::Term(term)],
             3 => {
                 let (vhost, def) = (Arc::<str>::from("/"), Arc::new(def.clone()));

@@ -43,7 +43,6 @@ fn run(mut setup: Setup, queue: &mut Option<Table>) -> Result<Vec<String>, Comma
             consumers: 0,
             arguments,
             options: Box::default(),
-            jms_dead_letters: true,
         });
         let reply = described.map(|queue| Reply::QueueDescription(queue.into()));
         step = setup.answered(reply.ok_or(CommandError::NotFound("no queue".into())));

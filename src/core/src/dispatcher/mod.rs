@@ -217,11 +217,6 @@ impl Dispatcher {
         self.turn.proposals.has_facts()
     }
 
-    /// Always true. Goes with its last caller.
-    pub fn has_typed_selectors(&self) -> bool {
-        true
-    }
-
     /// The oldest entry taken is committed, and the ledger has applied it.
     ///
     /// # Panics

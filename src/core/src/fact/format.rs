@@ -1,18 +1,20 @@
-//! The format that introduced each fact. The dispatcher proposes none that the log cannot hold yet.
+//! The format that each fact needs. The dispatcher proposes none that the log cannot hold yet.
 
-use isthmus_model::{Behaviour, ExchangeKind, SettingKey, SettingKind};
+use isthmus_model::{ExchangeKind, SettingKind};
 
 use crate::stream::StreamChange;
-use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, Fact};
+use crate::{FORMAT_6, Fact};
 
 impl Fact {
-    /// The oldest format whose releases can apply it. The contents of messages and settings are
-    /// checked where clients can still be refused.
+    /// The oldest format, from 6 on, whose releases can apply it. The contents of messages and
+    /// settings are checked where clients can still be refused.
+    ///
+    /// Nothing here is a wildcard, so that each new variant must be given its format.
     pub fn format(&self) -> u32 {
         match self {
-            // These negotiate the format, so they are encoded for all releases.
-            Fact::Reads { .. } | Fact::Format { .. } => FORMAT_FIRST,
-            Fact::Term(_)
+            Fact::Reads { .. }
+            | Fact::Format { .. }
+            | Fact::Term(_)
             | Fact::DeclareVhost(_)
             | Fact::DeleteExchange { .. }
             | Fact::DeclareQueue { .. }
@@ -35,9 +37,9 @@ impl Fact {
             | Fact::Members(_)
             | Fact::EntryNumber(_)
             | Fact::Client { .. }
-            | Fact::Retain { publisher: None, .. }
-            | Fact::RemoveRetained { .. } => FORMAT_FIRST,
-            Fact::Lease { .. }
+            | Fact::Retain { .. }
+            | Fact::RemoveRetained { .. }
+            | Fact::Lease { .. }
             | Fact::EndLease { .. }
             | Fact::FirstTaken { .. }
             | Fact::MoveOn { .. }
@@ -45,22 +47,21 @@ impl Fact {
             | Fact::RememberAnswers { .. }
             | Fact::ForgetAnswers { .. }
             | Fact::Annotate { .. }
-            | Fact::Branch { .. } => FORMAT_3,
-            Fact::Salt(_)
+            | Fact::Branch { .. }
+            | Fact::Salt(_)
             | Fact::EarlierSalt { .. }
             | Fact::Deleting { .. }
-            | Fact::PageIndex(_) => FORMAT_4,
-            Fact::Calendar(_) | Fact::FanOut(_) | Fact::Place { .. } | Fact::Copy(_) => FORMAT_5,
-            Fact::Promote { .. }
+            | Fact::PageIndex(_)
+            | Fact::Calendar(_)
+            | Fact::FanOut(_)
+            | Fact::Place { .. }
+            | Fact::Copy(_)
+            | Fact::Promote { .. }
             | Fact::Watermark { .. }
-            | Fact::Retain { .. }
             | Fact::Recall(_)
             | Fact::Trash { .. } => FORMAT_6,
-            Fact::DeclareExchange { def, .. } if !def.durable => FORMAT_5,
             Fact::DeclareExchange { def, .. } => exchange_format(def.kind),
-            // Removing an unknown flag changes nothing.
-            Fact::Setting { key, value: None } if key.kind == SettingKind::Behaviour => FORMAT_4,
-            Fact::Setting { key, .. } => setting_format(key),
+            Fact::Setting { key, .. } => setting_format(key.kind),
             Fact::Stream { change, .. } => match **change {
                 StreamChange::Trim { .. }
                 | StreamChange::Offset { .. }
@@ -68,35 +69,37 @@ impl Fact {
                 | StreamChange::Layout { .. }
                 | StreamChange::Control { .. }
                 | StreamChange::End { .. }
-                | StreamChange::Segment { .. } => FORMAT_4,
-                StreamChange::Timelines { .. } | StreamChange::Times { .. } => FORMAT_5,
+                | StreamChange::Segment { .. }
+                | StreamChange::Timelines { .. }
+                | StreamChange::Times { .. } => FORMAT_6,
             },
         }
     }
 }
 
-pub(crate) fn exchange_format(kind: ExchangeKind) -> u32 {
+fn exchange_format(kind: ExchangeKind) -> u32 {
     use ExchangeKind::{
         ConsistentHash, Deduplication, Direct, Fanout, Headers, JmsTopic, LocalRandom, ModulusHash,
         Random, Topic,
     };
     match kind {
-        Direct | Fanout | Topic | Headers | ConsistentHash | Deduplication => FORMAT_FIRST,
-        JmsTopic | ModulusHash | Random | LocalRandom => FORMAT_4,
+        Direct | Fanout | Topic | Headers | ConsistentHash | Deduplication | JmsTopic
+        | ModulusHash | Random | LocalRandom => FORMAT_6,
     }
 }
 
-fn setting_format(key: &SettingKey) -> u32 {
-    match key.kind {
-        SettingKind::User
+fn setting_format(kind: SettingKind) -> u32 {
+    match kind {
+        SettingKind::Behaviour
+        | SettingKind::User
         | SettingKind::Permission
         | SettingKind::TopicPermission
         | SettingKind::UserLimit
         | SettingKind::VhostLimit
         | SettingKind::Policy
         | SettingKind::OperatorPolicy
-        | SettingKind::Parameter => FORMAT_FIRST,
-        SettingKind::VhostProperties
+        | SettingKind::Parameter
+        | SettingKind::VhostProperties
         | SettingKind::GlobalParameter
         | SettingKind::ComponentParameter
         | SettingKind::KeyRing
@@ -104,8 +107,8 @@ fn setting_format(key: &SettingKey) -> u32 {
         | SettingKind::Topic
         | SettingKind::Subscription
         | SettingKind::IdentityPolicy
-        | SettingKind::Role => FORMAT_3,
-        SettingKind::PlatformApplication
+        | SettingKind::Role
+        | SettingKind::PlatformApplication
         | SettingKind::PlatformEndpoint
         | SettingKind::Sms
         | SettingKind::ShardMap
@@ -113,7 +116,6 @@ fn setting_format(key: &SettingKey) -> u32 {
         | SettingKind::KinesisAccount
         | SettingKind::DeliveryStream
         | SettingKind::TableSchema
-        | SettingKind::Progress => FORMAT_4,
-        SettingKind::Behaviour => Behaviour::named(&key.name).map_or(FORMAT_4, Behaviour::format),
+        | SettingKind::Progress => FORMAT_6,
     }
 }

@@ -11,22 +11,13 @@
 
 use std::collections::BTreeMap;
 
-use isthmus_model::{CommandError, IdSalt, NOT_YET};
+use isthmus_model::{CommandError, IdSalt};
 
 use super::Ledger;
 use crate::Fact;
 
 /// The format that the log has before it says otherwise.
 pub const FORMAT_FIRST: u32 = 2;
-
-/// The format of release 0.2.0.
-pub const FORMAT_3: u32 = 3;
-
-/// The format of release 0.3.0.
-pub const FORMAT_4: u32 = 4;
-
-/// The format of release 0.4.0.
-pub const FORMAT_5: u32 = 5;
 
 /// The format of release 0.5, and the oldest in which a term begins.
 pub const FORMAT_6: u32 = 6;
@@ -63,6 +54,20 @@ impl Formats {
     /// The format of the log: facts that came with a later one must not be written.
     pub fn in_use(&self) -> u32 {
         self.in_use
+    }
+
+    /// The check for everything that format 7 adds. `what` names it in the error.
+    ///
+    /// # Errors
+    /// While the log is in format 6, because a member with release 0.5 could not read it.
+    pub fn check_newest(&self, what: &str) -> Result<(), CommandError> {
+        if self.in_use >= FORMAT_NEWEST {
+            return Ok(());
+        }
+        Err(CommandError::NeedsUpgrade(format!(
+            "{what} cannot be stored yet: every node of the cluster must run this release first, and \
+             `isthmus cluster status` shows which do not"
+        )))
     }
 
     /// Whether the log has all that older releases need in order to refuse it.
@@ -115,17 +120,6 @@ impl Ledger {
     /// The oldest format whose releases can read a checkpoint that this release writes of it.
     pub fn checkpoint_format(&self) -> u32 {
         self.format().max(FORMAT_6)
-    }
-
-    /// The check for everything that format 7 adds. `what` names the feature in the error.
-    ///
-    /// # Errors
-    /// While the log is in format 6, because a member with release 0.5 could not read it.
-    pub fn check_format(&self, what: &str) -> Result<(), CommandError> {
-        if self.format() >= FORMAT_NEWEST {
-            return Ok(());
-        }
-        Err(CommandError::FeatureNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
     }
 
     /// The format of the log, and what is known of the members.
@@ -185,16 +179,6 @@ impl Ledger {
         (self.format() < format).then_some(Fact::Format { format, members_since: None })
     }
 
-    pub(crate) fn deferred_term_facts(&self, _: IdSalt) -> Vec<Fact> {
-        Vec::new()
-    }
-
-    /// What lets the log of a node that is alone go over to the newest format, if it is not there.
-    pub fn newest_format(&self) -> Option<Fact> {
-        let begins = Fact::Format { format: FORMAT_NEWEST, members_since: None };
-        (self.format() < FORMAT_NEWEST).then_some(begins)
-    }
-
     /// The newest format that the log says `member` reads.
     fn said_of(&self, member: u64) -> u32 {
         #[cfg(debug_assertions)]
@@ -246,10 +230,10 @@ mod tests {
     #[test]
     fn features_of_the_newest_format_wait_for_it() {
         let mut ledger = cluster();
-        let refused = ledger.check_format("a feature").expect_err("refused").to_string();
-        assert!(refused.contains("a feature") && refused.ends_with(NOT_YET), "{refused}");
+        let refused = ledger.formats().check_newest("a feature").expect_err("refused").to_string();
+        assert!(refused.starts_with("a feature cannot be stored yet"), "{refused}");
         settle(&mut ledger, &heard(&[(1, Some(7))]));
-        assert_eq!(ledger.check_format("a feature"), Ok(()));
+        assert_eq!(ledger.formats().check_newest("a feature"), Ok(()));
     }
 
     #[test]

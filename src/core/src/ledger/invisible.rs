@@ -122,7 +122,7 @@ mod tests {
             arguments: Table::default(),
         };
         let placements = vec![Placement { queue: QUEUE, first: 1, record: 0, len: 10 }];
-        let mut facts: Vec<Fact> = ledger.newest_format().into_iter().collect();
+        let mut facts: Vec<Fact> = ledger.switch_to(crate::FORMAT_NEWEST).into_iter().collect();
         facts.extend([
             Fact::DeclareVhost("/".into()),
             Fact::DeclareQueue { vhost: "/".into(), id: QUEUE, def: def.into() },

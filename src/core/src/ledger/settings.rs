@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Behaviours, SettingKey, SettingKind, Table};
+use isthmus_model::{SettingKey, SettingKind, Table};
 use rpds::{ListSync, RedBlackTreeMapSync};
 
 /// Changes in one block of the history. Old changes are forgotten a block at a time.
@@ -21,8 +21,6 @@ pub struct Settings {
     recent: ListSync<SettingKey>,
     /// Full blocks of earlier changes, newest first.
     earlier: Arc<[ListSync<SettingKey>]>,
-    /// A bit for each enabled behaviour flag, so that a check per message is cheap.
-    pub(super) behaviours: Behaviours,
 }
 
 impl Settings {
@@ -73,7 +71,6 @@ impl Settings {
 
     pub(super) fn set(&mut self, key: &SettingKey, value: Option<&Arc<Table>>) {
         self.version += 1;
-        self.track_behaviour(key, value.is_some());
         if self.recent.len() >= BLOCK {
             let kept = self.earlier.iter().take(self.map.size() / SETTINGS_PER_CHANGE / BLOCK);
             self.earlier =

@@ -7,12 +7,15 @@ use isthmus_model::stream::offset_of;
 use isthmus_model::timeline::Timeline;
 use isthmus_model::{IdSalt, QueueId, Sequence, Time};
 
-use super::{FORMAT_5, Ledger, QueueLedger};
+use super::{Ledger, QueueLedger};
 use crate::stream::{Segment, StreamChange, StreamLedger, set_name};
 use crate::{Fact, MessageRun};
 
 /// For each stream, the sequence at which a node's segments end.
 pub type StoredEnds = BTreeMap<QueueId, Sequence>;
+
+/// Entries of earlier formats begin no timeline when they are replayed.
+const FIRST_FORMAT_WITH_TIMELINES: u32 = 5;
 
 impl QueueLedger {
     /// Notes messages that are appended, if this is a stream. Within an entry they may be out of
@@ -112,7 +115,7 @@ impl Ledger {
     /// The timeline of messages that are appended now. Logs before format 5 have only one.
     #[inline]
     pub(crate) fn timeline(&self) -> Timeline {
-        if self.format() < FORMAT_5 || self.salt == IdSalt::NONE {
+        if self.format() < FIRST_FORMAT_WITH_TIMELINES || self.salt == IdSalt::NONE {
             return Timeline::LEGACY;
         }
         Timeline { term: self.term as u32, salt: self.salt.0 as u32 }

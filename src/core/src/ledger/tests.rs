@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Behaviour, Lifetime, QueueDef, QueueId, SharedOptions, Table, Time};
+use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table, Time};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -216,7 +216,7 @@ fn checkpoint_finds_failed_messages_in_the_log() {
         ledger.apply(&declare(0, 1));
         ledger.apply(&declare(0, 2));
         if format == FORMAT_NEWEST {
-            let facts = ledger.newest_format().into_iter().collect();
+            let facts = ledger.switch_to(crate::FORMAT_NEWEST).into_iter().collect();
             ledger.apply(&LogEntry { time: Time(0), facts });
         }
         ledger.apply_at(7, &enqueue);

@@ -27,11 +27,6 @@ pub use self::write::SegmentPlan;
 /// Begins the names of the offsets that Firehose stores in its sources.
 pub const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
 
-/// The limit of a delivery stream's direct puts, given the `configured` one.
-pub fn firehose_backlog_limit(configured: Option<u64>, _: &crate::Settings) -> Option<u64> {
-    configured.or(Some(1 << 30))
-}
-
 /// Numbers by name. A copy costs nothing.
 pub type Names = RedBlackTreeMapSync<Arc<str>, u64>;
 

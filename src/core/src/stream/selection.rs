@@ -91,10 +91,7 @@ impl Selection {
                 redelivered: false,
                 delivery_count: 0,
                 annotations: run.annotations.as_deref(),
-                context: FilterContext {
-                    arrived_at: self.calendar.to_unix(run.enqueued_at),
-                    ..FilterContext::default()
-                },
+                context: FilterContext { arrived_at: self.calendar.to_unix(run.enqueued_at) },
             })
         };
         self.values.as_ref().is_none_or(has_value) && self.filter.as_ref().is_none_or(passes)

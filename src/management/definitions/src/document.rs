@@ -4,13 +4,11 @@ use std::borrow::Cow;
 
 use isthmus_api::json_size;
 use isthmus_api::users::PutUser;
-use isthmus_model::Behaviour;
 use isthmus_upgrade::{Notice, convert_document};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::Error;
-use crate::objects::behaviour;
 use crate::objects::user::is_usable_administrator;
 
 /// Parameters that are objects. `rabbitmqctl export_definitions` writes them as lists of pairs, like
@@ -74,20 +72,6 @@ impl Document {
     /// What [`Document::parse`] has converted.
     pub fn conversions(&self) -> &[Notice] {
         &self.1
-    }
-
-    /// The behaviour flags that are disabled once the whole document is imported.
-    pub fn disabled_behaviours(&self) -> Vec<Behaviour> {
-        // The last valid entry of a flag applies.
-        let is_disabled = |flag: &Behaviour| {
-            let entries = self.section("behaviours").iter().rev();
-            let mut own = entries.filter(|entry| entry["name"] == flag.name());
-            matches!(
-                own.find_map(|entry| behaviour::setting(flag.name(), entry).ok()),
-                Some((_, None))
-            )
-        };
-        Behaviour::ALL.iter().copied().filter(is_disabled).collect()
     }
 
     /// The first administrator who will be able to log in once the document is imported.

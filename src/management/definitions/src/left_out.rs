@@ -16,7 +16,7 @@ pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> Lef
             "the existing object is unchanged; to replace it, delete it and import the \
                  definitions again",
         ),
-        CommandError::DefinitionNeedsUpgrade(_) | CommandError::FeatureNeedsUpgrade(_) => (
+        CommandError::NeedsUpgrade(_) => (
             LeftOutCode::NotYet,
             "upgrade the other nodes of the cluster and import the definitions again",
         ),

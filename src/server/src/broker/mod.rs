@@ -185,7 +185,6 @@ impl Broker {
                 has_certificate,
                 allows_anonymous,
                 stomp_dialect,
-                stream_names: true,
                 vhosts: &vhosts,
                 default_vhost: default_vhost.as_ref(),
                 handshake_timeout,

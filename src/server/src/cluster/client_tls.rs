@@ -26,7 +26,6 @@ struct Certificate {
     emails: Vec<String>,
     uris: Vec<String>,
     subject_in_ascii: Option<String>,
-    subject_unescaped: Option<String>,
     issuer: String,
     issuer_key: String,
     serial: String,
@@ -51,7 +50,6 @@ impl From<CertificateIdentity> for Certificate {
             emails: identity.emails,
             uris: identity.uris,
             subject_in_ascii: identity.subject_in_ascii,
-            subject_unescaped: identity.subject_unescaped,
             issuer: identity.issuer,
             issuer_key: identity.issuer_key,
             serial: identity.serial,
@@ -87,7 +85,6 @@ impl From<Certificate> for CertificateIdentity {
         CertificateIdentity {
             subject: sent.subject,
             subject_in_ascii: sent.subject_in_ascii,
-            subject_unescaped: sent.subject_unescaped,
             common_name: sent.common_name,
             dns_names: sent.dns_names,
             emails: sent.emails,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{Role, RoleState};
 use isthmus_broker::cluster::peer::{
     BoxedStream, ClientHeader, ClientStream, Dialer, MemberId, PeerStream, relay,
@@ -24,8 +23,7 @@ use crate::login_queue::LoginQueue;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
 /// to, and with the address that the peer advertises to it. The client gets its own task.
-pub(crate) type Serve =
-    Arc<dyn Fn(&str, String, BoxedStream, Peer, Closing) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(crate) type Serve = Arc<dyn Fn(&str, String, BoxedStream, Peer, Closing) + Send + Sync>;
 
 /// The pause before the next attempt to connect to the leader.
 const RETRY: Duration = Duration::from_millis(50);

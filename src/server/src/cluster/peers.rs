@@ -425,7 +425,7 @@ impl Handler for Handling {
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
                     peer.stomp_dialect = header.stomp_dialect.into();
                     let closing = self.closings.lock().entry(standby.member).or_default().clone();
-                    drop(serve(&header.listener, header.local, stream.io, peer, closing));
+                    serve(&header.listener, header.local, stream.io, peer, closing);
                 }
                 Err(_) => {
                     let client = header.client;

@@ -42,7 +42,7 @@ pub(crate) struct Outgoing {
 /// The CA file cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("outgoing.ca_file: {0}")]
-pub(crate) struct OutgoingError(isthmus_outbound::Error);
+pub(crate) struct OutgoingError(pub(crate) isthmus_outbound::Error);
 
 impl Outgoing {
     /// The proxies and CAs for everything that connects to AWS or to a provider. All callers get the
@@ -52,11 +52,6 @@ impl Outgoing {
     /// [`OutgoingError`]
     pub(crate) fn network(&self) -> Result<Network, OutgoingError> {
         self.network.get_or_init(|| Network::new(&self.settings).map_err(OutgoingError)).clone()
-    }
-
-    /// As [`Outgoing::network`].
-    pub(crate) fn network_with_variables(&self) -> Result<Network, isthmus_outbound::Error> {
-        self.network().map_err(|error| error.0)
     }
 }
 

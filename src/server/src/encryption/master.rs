@@ -48,9 +48,9 @@ impl MasterKeys {
             warn_if_public(setting, path);
         }
         let network = || {
-            config.outgoing.network_with_variables().map_err(|error| EncryptionError::Setting {
+            config.outgoing.network().map_err(|error| EncryptionError::Setting {
                 setting: "outgoing.ca_file",
-                what: error.to_string(),
+                what: error.0.to_string(),
             })
         };
         let mut sources = Vec::new();

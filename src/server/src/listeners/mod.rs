@@ -277,7 +277,6 @@ pub(crate) fn serve_for_peers(
 ) -> Serve {
     let (broker, connections, router) = (broker.clone(), connections.clone(), router.clone());
     Arc::new(move |listener, advertised, stream, peer, closing| {
-        let (served, done) = oneshot::channel::<()>();
         let is_local = listener == cluster::LOCAL_HTTP;
         let (broker, router) =
             (broker.clone(), if is_local { &local_router } else { &router }.clone());
@@ -288,27 +287,18 @@ pub(crate) fn serve_for_peers(
         // `closing` is requested when either this node or the standby stops.
         let serve = |_| async move {
             let stream = Stream::from(stream);
-            let next = if is_http {
+            if is_http {
                 Next::new(http::serve(stream, peer, router, None, closing))
             } else {
                 let spent = Duration::ZERO;
                 let client =
                     any::Client { stream, peer, advertised, elsewhere: None, closing, spent };
                 any::serve(broker, &listener, client).await
-            };
-            Next::new(next.run().map(|()| drop(served)))
-        };
-        let is_accepted = is_known
-            && connections
-                .spawn(serve)
-                .map_err(|why| log_not_accepted(&refusals, address, why))
-                .is_ok();
-        Box::pin(async move {
-            if is_accepted {
-                // Completes when `served` is dropped.
-                done.await.unwrap_or_default();
             }
-        })
+        };
+        if is_known && let Err(why) = connections.spawn(serve) {
+            log_not_accepted(&refusals, address, why);
+        }
     })
 }
 

@@ -134,8 +134,6 @@ pub(crate) struct NewClient<'a> {
     pub(crate) allows_anonymous: bool,
     /// The STOMP dialect of its listener.
     pub(crate) stomp_dialect: StompDialect,
-    /// Whether names may ask for a stream's replay.
-    pub(crate) stream_names: bool,
     /// The virtual hosts as it connects.
     pub(crate) vhosts: &'a Arc<BTreeSet<Arc<str>>>,
     /// The virtual host of its certificate template, which replaces the protocol's default.

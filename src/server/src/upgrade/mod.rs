@@ -97,7 +97,9 @@ fn check_data(sources: &Sources, key_file: Option<&Path>) -> Result<Report, Stri
     };
     if let Some(review) = Review::of(&stored.ledger) {
         report.needs_stopped_cluster = stored.has_peers && !review.allows_rolling_upgrade();
-        report.notices = review.conversion().notices().to_vec();
+        let mut conversion = review.conversion(stored.has_peers);
+        conversion.review_configured_bridges(config.bridges.bridges.iter().map(|it| it.parts()));
+        report.notices = conversion.notices().to_vec();
         report.notices.extend(access::routes_and_policies(review, stored.ledger.settings()));
         report.notices.extend(access::scopes(review, &config));
         report.notices.extend(variables(review, &config, sources));

@@ -60,9 +60,6 @@ impl Network {
         Network(Arc::new(Inner { settings, tls, variables }))
     }
 
-    /// Has no effect: the proxy variables always apply.
-    pub fn follow_variables_while(&self, _: impl Fn() -> bool + Send + Sync + 'static) {}
-
     /// A connector with the configured proxy and CAs, for addresses that the operator has chosen,
     /// such as push providers and SMS gateways. [`aws::Service`](crate::aws::Service) is for AWS.
     pub fn connector(&self) -> Connector {

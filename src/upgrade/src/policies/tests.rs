@@ -198,13 +198,13 @@ fn queues_log_the_ttl_that_they_had_from_a_policy() {
     let mut ledger = Ledger::new();
     ledger.apply(&LogEntry { time: Time(1), facts });
 
-    let conversion = Conversion::of_ledger(&ledger);
+    let conversion = Conversion::of_ledger(&ledger, false);
     let facts = conversion.attribute_facts(&ledger);
     let attributes = Arc::new(Table(vec![(ttl::POLICY_TTL.to_owned(), Value::Uint(60))]));
     assert_eq!(facts, [Fact::QueueAttributes { id: QueueId(1), attributes }]);
     assert_eq!(conversion.notices()[0].object, "operator policy 'ttl' in vhost '/'");
     ledger.apply(&LogEntry { time: Time(2), facts });
-    let again = Conversion::of_ledger(&ledger);
+    let again = Conversion::of_ledger(&ledger, false);
     assert_eq!((again.attribute_facts(&ledger), again.notices()), (Vec::new(), &[][..]));
 }
 

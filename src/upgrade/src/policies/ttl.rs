@@ -47,7 +47,7 @@ pub(super) fn convert(conversion: &mut Conversion, policies: &Policies) {
 
 impl Conversion {
     /// The facts that store the changed attributes of the queues of `ledger`.
-    pub fn attribute_facts(&self, ledger: &Ledger) -> Vec<Fact> {
+    pub(crate) fn attribute_facts(&self, ledger: &Ledger) -> Vec<Fact> {
         let mut facts = Vec::new();
         for (vhost, queues) in &self.queues {
             facts.extend(queues.iter().filter_map(|(name, queue)| {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use isthmus_aws_mapping::sequence::Series;
 use isthmus_model::shards::{Placed, hash_key, shard_id};
 use isthmus_model::stream::StreamOp;
-use isthmus_model::timeline::Timeline;
 use isthmus_model::{
     Action, Batch, CommandError, EncodingId, NO_TTL, QueueId, Record, RecordFlags, Reply, Resource,
     Span,
@@ -298,8 +297,7 @@ impl<'p> Put<'p> {
                 self.outcomes[entry.at] = Outcome::Stored { run, record };
             }
             self.count(placed, &batch, records, now);
-            let timeline = placed.timeline.unwrap_or(Timeline::LEGACY);
-            let series = Series::new(placed.shard, placed.id, timeline);
+            let series = Series::new(placed.shard, placed.id, placed.timeline);
             let numbers = Numbers::new(series, placed.first);
             self.runs.push(Run { placed, shard_id: shard_id(placed.shard), series, numbers });
         }

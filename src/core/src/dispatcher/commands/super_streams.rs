@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use isthmus_model::shards::{Placed, ShardRoutes};
 use isthmus_model::stream::{Partition, StreamCommand, StreamOp};
-use isthmus_model::timeline::Timeline;
 use isthmus_model::{Batch, CommandError, Reply, SessionId};
 
 use crate::Ledger;
@@ -89,7 +88,7 @@ impl Dispatcher {
             return Err(CommandError::Invalid("each record needs one hash key".to_owned()));
         }
         let routes = self.catalog.shard_routes(vhost, name)?;
-        let timeline = Some(ledger.timeline()).filter(|timeline| *timeline != Timeline::LEGACY);
+        let timeline = ledger.timeline();
         let (mut placed, mut rest) = (Vec::new(), hash_keys);
         while let Some(first) = rest.first() {
             let is_open = |id| {

@@ -126,10 +126,7 @@ impl Scan<'_> {
             redelivered: self.redelivered,
             delivery_count: run.delivery_count,
             annotations: run.annotations.as_deref(),
-            context: FilterContext {
-                arrived_at: self.calendar.to_unix(run.enqueued_at),
-                ..FilterContext::default()
-            },
+            context: FilterContext { arrived_at: self.calendar.to_unix(run.enqueued_at) },
         };
         let verdict = if filter.0.wants(&candidate) { Verdict::Take } else { Verdict::Leave };
         (verdict, filter.0.looks(&candidate))

@@ -270,7 +270,6 @@ impl Declarations<'_> {
             consumers: queue.consumers.len() as u32,
             arguments: queue.def.arguments.clone(),
             options: Box::new(queue.options().clone()),
-            jms_dead_letters: true,
         })))
     }
 

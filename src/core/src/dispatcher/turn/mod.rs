@@ -160,7 +160,7 @@ impl Turn {
 
     /// What filters know of a message that arrived at this log time.
     pub(crate) fn filter_context(&self, arrived_at: Time) -> FilterContext {
-        FilterContext { arrived_at: self.calendar.to_unix(arrived_at), ..FilterContext::default() }
+        FilterContext { arrived_at: self.calendar.to_unix(arrived_at) }
     }
 }
 

@@ -1,7 +1,6 @@
 //! The JSON form of each kind of object. A document and the management API's routes for single
 //! objects use the same one.
 
-pub mod behaviour;
 pub mod binding;
 pub mod exchange;
 pub mod iam;

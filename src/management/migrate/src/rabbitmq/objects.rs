@@ -204,6 +204,10 @@ fn classify_parameter(parameter: &mut Object) {
                     .is_some_and(|it| !it.is_empty())
             {
                 keys.entry("unroutable").or_insert_with(|| "drop".into());
+            } else if value.is_object() && value["dest-queue"].is_null() {
+                let note = "holds a message that reaches no queue, where RabbitMQ drops it; set \
+                            'unroutable' to 'drop' for that";
+                parameter.note(Changed, note);
             }
             parameter.value["value"] = value;
         }

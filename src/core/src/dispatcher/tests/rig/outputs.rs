@@ -131,11 +131,11 @@ fn kind(error: &CommandError) -> &'static str {
         CommandError::NotFound(_) => "not found",
         CommandError::Precondition(_)
         | CommandError::Inequivalent(_)
-        | CommandError::DefinitionNeedsUpgrade(_) => "precondition",
+        | CommandError::NeedsUpgrade(_) => "precondition",
         CommandError::Locked(_) => "locked",
         CommandError::Refused(_) => "not allowed",
         CommandError::Invalid(_) => "invalid",
-        CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_) => "not implemented",
+        CommandError::NotImplemented(_) => "not implemented",
         CommandError::Limit(_) => "limit",
         CommandError::NotLeader => "not the leader",
         CommandError::Unavailable(_) => "unavailable",

@@ -26,8 +26,8 @@ use super::{Api, ApiError};
 use crate::resources::cluster::{self, nodes};
 use crate::resources::federation::{self, buffers, links};
 use crate::resources::{
-    alerts, backups, bridges, connections, encryption, firehose, kinesis, mqtt, overview, policies,
-    queries, queues, sns, streams, users,
+    alerts, backups, bridges, connections, encryption, firehose, kinesis, mqtt, overview, queries,
+    queues, sns, streams, users,
 };
 
 /// The time between evaluations while nobody asks.
@@ -252,8 +252,7 @@ impl Api {
         found.extend(connections::certificate_findings::check(self).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
         let mut roles = bridges::findings::queue_roles(&all_bridges);
-        let bridged = roles.bridge_sources.iter().cloned().collect();
-        let (of_links, links) = self.check_federation(state, view.clone(), bridged, now).await?;
+        let (of_links, links) = self.check_federation(state, view.clone(), now).await?;
         found.extend(of_links);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues);
         found.extend(queues::memory_findings::check(self.broker()?).await);
@@ -271,7 +270,6 @@ impl Api {
         &self,
         state: &mut State,
         view: View,
-        bridge_sources: Vec<Name>,
         now: Instant,
     ) -> Result<(Vec<Finding>, federation::findings::Totals), ApiError> {
         let links = links::all(self).await?;
@@ -280,9 +278,6 @@ impl Api {
         let (downstreams, result) = spawn_blocking(move || {
             let mut found = federation::findings::check(&links, &view.settings, now_ms());
             found.extend(downstreams.check(&buffers, &view.policies, now));
-            let names =
-                buffers.iter().map(|one| (Arc::clone(&one.vhost), Arc::clone(&one.entry.def.name)));
-            found.extend(policies::findings::check(&view, names.chain(bridge_sources)));
             let buffered = buffers.iter().map(|buffer| buffer.stats.ready).sum();
             (downstreams, (found, federation::findings::Totals::of(&links, buffered)))
         })

@@ -1,7 +1,7 @@
 //! Imports the definitions that a node has read at its start.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use axum::body::Bytes;
 use futures_util::future::BoxFuture;
@@ -18,10 +18,6 @@ use super::open_items::OpenItems;
 use crate::BridgeAction;
 use crate::api::{Api, ApiError, request};
 use crate::resources::users;
-
-/// How long an import waits for the newest format of the log, without which parameters and
-/// properties of virtual hosts cannot be stored. Clients wait longer for a new leader.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fields of the record of the last import. It also has each node's last digest.
 const DIGEST: &str = "sha256";
@@ -194,8 +190,6 @@ impl Api {
         settings: &Settings,
         record: &mut Table,
     ) -> Result<Vec<LeftOut>, ApiError> {
-        // It is not imported again, so nothing should be left out that can be stored in a moment.
-        self.broker()?.wait_for_newest_format(FORMAT_TIMEOUT).await;
         let mut document = Document::parse(&file.json)?;
         let is_mirrored = file.options.role == FileRole::MirroredSource;
         if is_mirrored {

@@ -566,7 +566,8 @@ impl Filter for Look {
         }
         if self.is_dry {
             let mut counts = lock(&self.counts);
-            *counts.bytes.entry(Arc::clone(&goal)).or_default() += u64::from(message.1.body.len);
+            *counts.bytes.entry(Arc::clone(&goal)).or_default() +=
+                u64::from(candidate.record.body.len);
             *counts.goals.entry(goal).or_default() += 1;
         }
         !self.is_dry

@@ -103,7 +103,7 @@ impl Conditions {
             redelivered: false,
             delivery_count: 0,
             annotations: delivery.annotations.as_deref(),
-            context: FilterContext { typed_selectors: true, arrived_at },
+            context: FilterContext { arrived_at },
         };
         let has_text = |text: &Regex| {
             text.is_match(searched(message.body()))

@@ -1,6 +1,5 @@
 //! Policies, operator policies and parameters.
 
-pub(crate) mod findings;
 mod parameters;
 mod preview;
 pub(crate) mod search;

@@ -126,7 +126,6 @@ function details(stream) {
     ['ARN', copyable(stream.arn, 'ARN')],
     ['Source', source === null ? 'Direct PUT' : el('a', { href: dataStreamLink(vhost, source) }, source)],
     ['Destination', `${destinationName(stream.destination)}: ${stream.target}`],
-    stream.database !== null && ['Mapping', stream.database.mapping],
     ['Buffer', bufferOf(stream)],
     [source === null ? 'Retention of delivered records' : 'Retention of the source', kept === null ? 'No age limit' : duration(kept)],
     ['Last delivery', last !== null && ago(last)],
