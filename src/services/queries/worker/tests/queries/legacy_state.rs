@@ -8,7 +8,8 @@ use super::{Broker, execute, finish};
 
 const TUMBLE: &str = "FROM TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' MINUTE)";
 
-/// The last statement makes the query commit after each read.
+/// The last statement makes the query commit after each read. Without `max-ahead`, both semantics
+/// have the same watermarks, and so have written the same rows before the checkpoint.
 fn script(name: &str) -> String {
     let selects = match name {
         "aggregates" => vec![
@@ -38,7 +39,8 @@ fn script(name: &str) -> String {
     };
     let mut sql = "CREATE TABLE a (k INT, v BIGINT, n INT, d DOUBLE, f FLOAT, m DECIMAL(6, 2),
         ts TIMESTAMP(3), WATERMARK FOR ts AS ts - INTERVAL '1' SECOND)
-        WITH ('connector' = 'stream', 'stream' = 'a', 'scan.bounded.mode' = 'latest-offset');
+        WITH ('connector' = 'stream', 'stream' = 'a', 'scan.bounded.mode' = 'latest-offset',
+          'scan.watermark.max-ahead' = '0');
         CREATE TABLE filler (line STRING) WITH ('connector' = 'queue', 'queue' = 'f');"
         .to_owned();
     for (at, select) in selects.iter().enumerate() {
@@ -88,8 +90,9 @@ fn open_windows_continue_also_through_kills() {
     for rows in [&mut results, &mut expected] {
         rows.retain(|(_, row)| row.len() < 1_000);
     }
-    assert!(results.len() > 200 && results.iter().all(|(output, _)| output.is_some()));
     assert_eq!(results, expected);
+    assert_eq!(results.iter().find(|(output, _)| output.is_none()), None);
+    assert!(results.len() > 200, "{}", results.len());
 }
 
 #[test]
