@@ -28,7 +28,7 @@ pub(crate) fn start(
         memory_limit_bytes: config.sql.memory_limit.0,
         memory_limit_bytes_max: config.sql.max_memory_limit.0,
         local_queries_max: config.sql.max_queries,
-        firehose_backlog_bytes: config.aws.firehose.backlog_bytes.0.map_or(1 << 30, |size| size.0),
+        firehose_backlog_bytes: config.aws.firehose.backlog_limit(),
         topic_exchange: topics.exchange,
         swap_topic: topics.swap,
         is_topic_filter: |filter| check_filter(filter).is_ok(),
