@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{Role, RoleState};
 use isthmus_broker::cluster::peer::{
     BoxedStream, ClientHeader, ClientStream, Dialer, MemberId, PeerStream, relay,

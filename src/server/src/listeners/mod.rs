@@ -10,13 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use isthmus_admin::Router;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, RefusalLog, Stream};
 use isthmus_front::first;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use isthmus_api::alerts::FindingMute;
 use isthmus_model::now_ms;
 
-use self::finding::{About, Finding, Kind, Name};
+use self::finding::{About, Finding, Kind};
 pub(crate) use self::list::list;
 use super::aws_streams::Usage;
 use super::view::{View, spawn_blocking};
