@@ -2,6 +2,7 @@
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <netinet/in.h>
+#include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +16,8 @@
 
 /* The same layout as `_Control` in faults.py. */
 struct control {
-    int64_t clock_offset_s, sync_ms, read_ms, write_ms, delayed_calls, source_address;
+    int64_t clock_offset_s, sync_ms, read_ms, write_ms, delayed_calls, source_address,
+        syncs_until_kill;
 };
 
 /* Other libraries' constructors may run before ours. */
@@ -41,13 +43,19 @@ static void delay(volatile int64_t *ms) {
     for (int64_t waited = 0; waited < *ms; waited += POLL_MS) usleep(POLL_MS * 1000);
 }
 
-int fsync(int fd) {
+static void before_sync(void) {
+    if (control->syncs_until_kill > 0 && !__sync_sub_and_fetch(&control->syncs_until_kill, 1))
+        kill(getpid(), SIGKILL);
     delay(&control->sync_ms);
+}
+
+int fsync(int fd) {
+    before_sync();
     return syscall(SYS_fsync, fd);
 }
 
 int fdatasync(int fd) {
-    delay(&control->sync_ms);
+    before_sync();
     return syscall(SYS_fdatasync, fd);
 }
 

@@ -40,7 +40,8 @@ class _Control(ctypes.Structure):
     _fields_ = [
         (name, ctypes.c_int64)
         for name in (
-            "clock_offset_s", "sync_ms", "read_ms", "write_ms", "delayed_calls", "source_address"
+            "clock_offset_s", "sync_ms", "read_ms", "write_ms", "delayed_calls", "source_address",
+            "syncs_until_kill",
         )
     ]
 
@@ -73,6 +74,10 @@ class Shim:
 
     def hang(self, operation: Operation = "sync") -> None:
         self.delay(FOREVER_S, operation)
+
+    def kill_at_sync(self, number: int | None) -> None:
+        """Sends SIGKILL at that sync from now on, where 1 is the next one. None cancels it."""
+        self._control.syncs_until_kill = number or 0
 
     def set_clock(self, offset_s: int) -> None:
         """Steps the wall clock to the real time plus this offset, which may be negative."""

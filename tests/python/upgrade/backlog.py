@@ -23,11 +23,11 @@ def fill(client, messages, data_dirs):
     until(lambda: all(any(each.glob("*.pag")) and any(each.glob("*.ckp")) for each in data_dirs))
 
 
-def take(client, count):
+def take(client, count, queue="backlog"):
     """Consumes the first `count` messages."""
     with client.channel() as channel:
         channel.basic_qos(prefetch_count=count)
-        consumer = Consumer(channel, "backlog")
+        consumer = Consumer(channel, queue)
         got = consumer.wait_for(count, PATIENCE_S)
         channel.basic_cancel(consumer.tag)
         channel.tx_select()
@@ -36,9 +36,13 @@ def take(client, count):
     return [body for _, _, body in got]
 
 
-def force_checkpoint(site):
-    before = set(site.data_dir.glob("*.ckp"))
-    for _ in range(10):
-        site.fill("filler", [bytes(10_000)] * 100)
-    until(lambda: set(site.data_dir.glob("*.ckp")) - before)
-    site.api("DELETE", "queues/%2F/filler")
+def force_checkpoint(client, data_dirs):
+    """Returns when the log no longer holds what was stored so far. Segments must have 1 MiB."""
+    segments = [max(each.glob("log-*.seg")) for each in data_dirs]
+
+    def is_purged():
+        client.fill("filler", [bytes(1_200_000)])
+        take(client, 1, "filler")
+        return not any(each.exists() for each in segments)
+
+    until(is_purged)

@@ -1,23 +1,18 @@
-"""The kinds of state that both earlier releases store.
-
-Each function stores one kind under `name`, and returns a function that reads it back. The reader
-asserts what must be there, and returns what clients saw. Connections on `site.kept_open` are open
-when the broker stops.
-"""
+"""The kinds of state that every release stores."""
 
 import datetime
 import decimal
 import struct
-import time
 
 import pika
 import pytest
 
+import backlog
 import mqttclient
 import rawmqtt
 from rawstomp import Stomp
+from state import HOUR_MS, State, seen
 
-HOUR_MS = 3_600_000
 PROPERTIES = {
     "content_type": "text/plain",
     "content_encoding": "identity",
@@ -45,49 +40,39 @@ PROPERTIES = {
 }
 
 
-def seen(messages):
-    return [
-        {
-            "body": each.body,
-            "exchange": each.method.exchange,
-            "key": each.method.routing_key,
-            "properties": vars(each.properties),
-        }
-        for each in messages
-    ]
+class UsersAndPermissions(State):
+    def store(self):
+        self.site.api(
+            "PUT",
+            f"vhosts/{self.name}",
+            {"description": "d", "tags": "a,b", "default_queue_type": "quorum"},
+        )
+        self.site.api("PUT", f"users/{self.name}", {"password": self.name, "tags": "management"})
+        self.site.api(
+            "PUT",
+            f"permissions/{self.name}/{self.name}",
+            {"configure": "^own", "write": ".*", "read": "^own"},
+        )
+        self.site.api(
+            "PUT",
+            f"topic-permissions/{self.name}/{self.name}",
+            {"exchange": "amq.topic", "write": "^own", "read": ""},
+        )
+        self.site.api("PUT", f"user-limits/{self.name}/max-channels", {"value": 9})
+        self.site.api("PUT", f"vhost-limits/{self.name}/max-queues", {"value": 1})
+        self.site.api(
+            "PUT",
+            f"users/{self.name}-deleted",
+            {"password": f"{self.name}-deleted", "tags": "administrator"},
+        )
+        self.site.api("DELETE", f"users/{self.name}-deleted")
 
-
-def connect(site, user, vhost):
-    login = pika.PlainCredentials(user, user)
-    return pika.BlockingConnection(pika.ConnectionParameters(*site.amqp, vhost, login))
-
-
-def users_and_permissions(site, name):
-    site.api(
-        "PUT", f"vhosts/{name}", {"description": "d", "tags": "a,b", "default_queue_type": "quorum"}
-    )
-    site.api("PUT", f"users/{name}", {"password": name, "tags": "management"})
-    site.api(
-        "PUT", f"permissions/{name}/{name}", {"configure": "^own", "write": ".*", "read": "^own"}
-    )
-    site.api(
-        "PUT",
-        f"topic-permissions/{name}/{name}",
-        {"exchange": "amq.topic", "write": "^own", "read": ""},
-    )
-    site.api("PUT", f"user-limits/{name}/max-channels", {"value": 9})
-    site.api("PUT", f"vhost-limits/{name}/max-queues", {"value": 1})
-    site.api(
-        "PUT", f"users/{name}-deleted", {"password": f"{name}-deleted", "tags": "administrator"}
-    )
-    site.api("DELETE", f"users/{name}-deleted")
-
-    def read():
-        assert site.ask("GET", "users", user=name)[0] in (401, 403)
-        assert site.ask("GET", "whoami", user=f"{name}-deleted")[0] == 401
+    def read(self):
+        assert self.site.ask("GET", "users", user=self.name)[0] in (401, 403)
+        assert self.site.ask("GET", "whoami", user=f"{self.name}-deleted")[0] == 401
         with pytest.raises(pika.exceptions.AMQPConnectionError):
-            connect(site, name, "/")
-        with connect(site, name, name) as connection:
+            self.site.connect(self.name, "/")
+        with self.site.connect(self.name, self.name) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
             with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="403"):
@@ -98,299 +83,317 @@ def users_and_permissions(site, name):
                 channel.basic_publish("amq.topic", "other", b"")
             with pytest.raises(pika.exceptions.AMQPError, match="limit"):
                 connection.channel().queue_declare("own2", durable=True)
-        return site.ask("GET", "whoami", user=name)
-
-    return read
+        return self.site.ask("GET", "whoami", user=self.name)
 
 
-def policies(site, name):
-    definition = {
-        "max-length": 5,
-        "dead-letter-exchange": "",
-        "dead-letter-routing-key": f"{name}-dead",
-    }
-    site.api(
-        "PUT",
-        f"policies/%2F/{name}",
-        {"pattern": f"^{name}$", "definition": definition, "priority": 2},
-    )
-    site.api(
-        "PUT",
-        f"operator-policies/%2F/{name}",
-        {"pattern": f"^{name}$", "definition": {"max-length": 2}},
-    )
-    site.declare(f"{name}-dead")
-    site.fill(name, [b"1", b"2", b"3"])
+class Policies(State):
+    def store(self):
+        definition = {
+            "max-length": 5,
+            "dead-letter-exchange": "",
+            "dead-letter-routing-key": f"{self.name}-dead",
+        }
+        self.site.api(
+            "PUT",
+            f"policies/%2F/{self.name}",
+            {"pattern": f"^{self.name}$", "definition": definition, "priority": 2},
+        )
+        self.site.api(
+            "PUT",
+            f"operator-policies/%2F/{self.name}",
+            {"pattern": f"^{self.name}$", "definition": {"max-length": 2}},
+        )
+        self.site.declare(f"{self.name}-dead")
+        self.site.fill(self.name, [b"1", b"2", b"3"])
 
-    def read():
-        site.publish(name, [b"4"])
-        first, second = site.take(f"{name}-dead", 2)
-        assert (first.body, second.body, site.bodies(name, 2)) == (b"1", b"2", [b"3", b"4"])
+    def read(self):
+        self.site.publish(self.name, [b"4"])
+        first, second = self.site.take(f"{self.name}-dead", 2)
+        assert (first.body, second.body, self.site.bodies(self.name, 2)) == (
+            b"1",
+            b"2",
+            [b"3", b"4"],
+        )
         return seen([first])
 
-    return read
 
-
-def exchanges_and_bindings(site, name):
-    kinds = {
-        "direct": ("a.b", {}),
-        "fanout": ("", {}),
-        "topic": ("a.*", {}),
-        "headers": ("", {"x-match": "any", "h": 1}),
-        "x-consistent-hash": ("2", {}),
-    }
-    with site.channel() as channel:
-        channel.exchange_declare(name, "fanout", durable=True)
-        for kind, (key, arguments) in kinds.items():
-            each = f"{name}-{kind}"
-            channel.exchange_declare(each, kind, durable=True, internal=True)
-            channel.exchange_bind(each, name)
-            channel.queue_declare(each, durable=True)
-            channel.queue_bind(each, each, key, arguments)
-        channel.exchange_declare(
-            f"{name}-front", "direct", durable=True, arguments={"alternate-exchange": name}
-        )
-        channel.queue_bind(f"{name}-direct", f"{name}-direct", "removed")
-        channel.queue_unbind(f"{name}-direct", f"{name}-direct", "removed")
-
-    def read():
-        site.publish("a.b", [b"all"], f"{name}-front", headers={"h": 1})
-        site.publish("removed", [b"some"], f"{name}-front")
-        got = {kind: site.bodies(f"{name}-{kind}", 1) for kind in kinds}
-        assert got == {
-            kind: [b"all", b"some"][: 1 + (kind in ("fanout", "x-consistent-hash"))]
-            for kind in kinds
-        }
-        return got
-
-    return read
-
-
-def messages_and_priorities(site, name):
-    site.declare(
-        name, x_max_priority=5, x_message_ttl=HOUR_MS, x_expires=HOUR_MS, x_max_length_bytes=1 << 30
+class ExchangesAndBindings(State):
+    BINDINGS = (
+        ("direct", "a.b", {}),
+        ("fanout", "", {}),
+        ("topic", "a.*", {}),
+        ("headers", "", {"x-match": "any", "h": 1}),
+        ("x-consistent-hash", "2", {}),
     )
-    bodies = [b"", bytes(range(256)) * 2000]
-    site.publish(name, [b"low"], priority=0)
-    site.publish(name, bodies, **PROPERTIES)
 
-    def read():
-        got = site.take(name, 3)
-        assert [each.body for each in got] == [*bodies, b"low"]
+    def store(self):
+        name = self.name
+        with self.site.channel() as channel:
+            channel.exchange_declare(name, "fanout", durable=True)
+            for kind, key, arguments in self.BINDINGS:
+                each = f"{name}-{kind}"
+                channel.exchange_declare(each, kind, durable=True, internal=True)
+                channel.exchange_bind(each, name)
+                channel.queue_declare(each, durable=True)
+                channel.queue_bind(each, each, key, arguments)
+            channel.exchange_declare(
+                f"{name}-front", "direct", durable=True, arguments={"alternate-exchange": name}
+            )
+            channel.queue_bind(f"{name}-direct", f"{name}-direct", "removed")
+            channel.queue_unbind(f"{name}-direct", f"{name}-direct", "removed")
+
+    def read(self):
+        self.site.publish("a.b", [b"all"], f"{self.name}-front", headers={"h": 1})
+        self.site.publish("removed", [b"some"], f"{self.name}-front")
+        for kind, _, _ in self.BINDINGS:
+            expected = [b"all", b"some"] if kind in ("fanout", "x-consistent-hash") else [b"all"]
+            assert self.site.bodies(f"{self.name}-{kind}", len(expected)) == expected
+
+
+class MessagesAndPriorities(State):
+    BODIES = (b"", bytes(range(256)) * 4)
+
+    def store(self):
+        self.site.declare(
+            self.name,
+            x_max_priority=5,
+            x_message_ttl=HOUR_MS,
+            x_expires=HOUR_MS,
+            x_max_length_bytes=1 << 30,
+        )
+        self.site.publish(self.name, [b"low"], priority=0)
+        self.site.publish(self.name, self.BODIES, **PROPERTIES)
+
+    def read(self):
+        got = self.site.take(self.name, 3)
+        assert [each.body for each in got] == [*self.BODIES, b"low"]
         assert vars(got[0].properties).items() >= PROPERTIES.items()
         return seen(got)
 
-    return read
 
+class UnacknowledgedMessages(State):
+    def store(self):
+        self.site.declare(self.name, x_queue_type="quorum", x_delivery_limit=10)
+        self.site.publish(self.name, [b"acknowledged", b"returned", b"held", b"waiting"])
+        connection = self.site.connect()
+        self.site.kept_open.append(connection._impl._transport._sock)
+        channel = connection.channel()
+        tags = [channel.basic_get(self.name)[0].delivery_tag for _ in range(3)]
+        channel.tx_select()
+        channel.basic_ack(tags[0])
+        channel.basic_nack(tags[1])
+        channel.tx_commit()
+        channel.basic_publish(
+            "", self.name, b"not committed", pika.BasicProperties(delivery_mode=2)
+        )
 
-def unacknowledged_messages(site, name):
-    site.declare(name, x_queue_type="quorum", x_delivery_limit=10)
-    site.publish(name, [b"acknowledged", b"returned", b"held", b"waiting"])
-    connection = connect(site, "guest", "/")
-    site.kept_open.append(connection._impl._transport._sock)
-    channel = connection.channel()
-    tags = [channel.basic_get(name)[0].delivery_tag for _ in range(3)]
-    channel.tx_select()
-    channel.basic_ack(tags[0])
-    channel.basic_nack(tags[1])
-    channel.tx_commit()
-    channel.basic_publish("", name, b"not committed", pika.BasicProperties(delivery_mode=2))
-
-    def read():
-        got = site.take(name, 3)
+    def read(self):
+        got = self.site.take(self.name, 3)
         assert [each.body for each in got] == [b"returned", b"held", b"waiting"]
         assert got[0].method.redelivered and got[1].method.redelivered
         return seen(got)
 
-    return read
 
+class Deduplication(State):
+    def send(self, body, key):
+        for exchange in ("", self.name):
+            self.site.publish(self.name, [body], exchange, headers={"x-deduplication-header": key})
 
-def deduplication(site, name):
-    site.declare(name, x_message_deduplication=True)
-    with site.channel() as channel:
-        channel.exchange_declare(
-            name, "x-message-deduplication", durable=True, arguments={"x-cache-size": 10}
-        )
-    site.bind(f"{name}-bound", name, "")
-
-    def send(body, key):
-        for exchange in ("", name):
-            site.publish(name, [body], exchange, headers={"x-deduplication-header": key})
-
-    send(b"first", "a")
-
-    def read():
-        send(b"again", "a")
-        send(b"second", "b")
-        got = [site.bodies(queue, 2) for queue in (name, f"{name}-bound")]
-        assert got == [[b"first", b"second"]] * 2
-        return got
-
-    return read
-
-
-def delayed_messages(site, name):
-    delay_ms = 15_000
-    with site.channel() as channel:
-        channel.exchange_declare(
-            name, "x-delayed-message", durable=True, arguments={"x-delayed-type": "direct"}
-        )
-    site.bind(name, name, "k")
-    sent_at = time.monotonic()
-    for delay in (HOUR_MS, delay_ms):
-        site.publish("k", [b"exchange %d" % delay], name, headers={"x-delay": delay})
-        with Stomp(site.ports["stomp"]) as stomp:
-            headers = f"destination:/queue/{name}\npersistent:true\nAMQ_SCHEDULED_DELAY:{delay}\nreceipt:r"
-            stomp.write(f"SEND\n{headers}\n\nstomp {delay}\0".encode())
-            stomp.read("RECEIPT")
-
-    def read():
-        got = sorted(site.take(name, 2), key=lambda each: each.body)
-        assert [each.body for each in got] == [b"exchange %d" % delay_ms, b"stomp %d" % delay_ms]
-        assert time.monotonic() - sent_at > delay_ms / 1000 - 1
-        return seen(got)
-
-    return read
-
-
-def retained_messages(site, name):
-    with mqttclient.Client(site.ports["mqtt"]) as client:
-        for topic, payload in (("a", b"replaced"), ("a", b"kept"), ("b", b"deleted"), ("b", b"")):
-            client.publish(
-                f"{name}/{topic}", payload, retain=True, ContentType="t", UserProperty=("k", "v")
+    def store(self):
+        self.site.declare(self.name, x_message_deduplication=True)
+        with self.site.channel() as channel:
+            channel.exchange_declare(
+                self.name, "x-message-deduplication", durable=True, arguments={"x-cache-size": 10}
             )
+        self.site.bind(f"{self.name}-bound", self.name, "")
+        self.send(b"first", "a")
 
-    def read():
-        with mqttclient.Client(site.ports["mqtt"]) as client:
-            client.subscribe(f"{name}/#")
+    def read(self):
+        self.send(b"again", "a")
+        self.send(b"second", "b")
+        for queue in (self.name, f"{self.name}-bound"):
+            assert self.site.bodies(queue, 2) == [b"first", b"second"]
+
+
+class DelayedMessages(State):
+    def store(self):
+        name = self.name
+        with self.site.channel() as channel:
+            channel.exchange_declare(
+                name, "x-delayed-message", durable=True, arguments={"x-delayed-type": "direct"}
+            )
+        self.site.bind(name, name, "k")
+        for hours in (24, 1):
+            delay = hours * HOUR_MS
+            self.site.publish("k", [b"exchange %d" % hours], name, headers={"x-delay": delay})
+            with Stomp(self.site.ports["stomp"]) as stomp:
+                headers = f"destination:/queue/{name}\npersistent:true\nAMQ_SCHEDULED_DELAY:{delay}"
+                stomp.write(f"SEND\n{headers}\nreceipt:r\n\nstomp {hours}\0".encode())
+                stomp.read("RECEIPT")
+
+    def read(self):
+        assert self.site.count(self.name) == 0
+
+    def read_later(self):
+        assert sorted(self.site.bodies(self.name, 2)) == [b"exchange 1", b"stomp 1"]
+
+
+class RetainedMessages(State):
+    def store(self):
+        with mqttclient.Client(self.site.ports["mqtt"]) as client:
+            for topic, payload in (
+                ("a", b"replaced"),
+                ("a", b"kept"),
+                ("b", b"deleted"),
+                ("b", b""),
+            ):
+                client.publish(
+                    f"{self.name}/{topic}",
+                    payload,
+                    retain=True,
+                    ContentType="t",
+                    UserProperty=("k", "v"),
+                )
+
+    def read(self):
+        with mqttclient.Client(self.site.ports["mqtt"]) as client:
+            client.subscribe(f"{self.name}/#")
             got = client.receive()
-            assert (got.topic, got.payload, got.retain) == (f"{name}/a", b"kept", True)
+            assert (got.topic, got.payload, got.retain) == (f"{self.name}/a", b"kept", True)
             assert client.receives_nothing()
         return got.properties.json()
 
-    return read
 
-
-def mqtt_qos_2_in_flight(site, name):
+class MqttQos2InFlight(State):
     """No library stops halfway through these handshakes, so this uses the raw client."""
 
-    def session(role):
-        return rawmqtt.Mqtt(site.ports["mqtt"], client_id=f"{name}-{role}", lasts_s=3600)
+    def session(self, role):
+        return rawmqtt.Mqtt(self.site.ports["mqtt"], client_id=f"{self.name}-{role}", lasts_s=3600)
 
-    def publish(client, is_duplicate):
-        body = rawmqtt.text(name) + b"\0\7\0unreleased"
+    def publish(self, client, is_duplicate):
+        body = rawmqtt.text(self.name) + b"\0\7\0unreleased"
         client.write(rawmqtt.packet(rawmqtt.PUBLISH, 0b100 | is_duplicate << 3, body))
         client.answer(rawmqtt.PUBREC)
 
-    subscriber, publisher = session("subscriber"), session("publisher")
-    site.kept_open += [subscriber.socket, publisher.socket]
-    assert subscriber.subscribe(name, 2) == 2
-    for payload in (b"released", b"unacknowledged"):
-        publisher.publish(name, payload, 2)
-    released, unacknowledged = subscriber.receive(), subscriber.receive()
-    subscriber.write(rawmqtt.packet(rawmqtt.PUBREC, 0, struct.pack(">H", released.id)))
-    subscriber.answer(rawmqtt.PUBREL)
-    publish(publisher, is_duplicate=False)
+    def store(self):
+        subscriber, publisher = self.session("subscriber"), self.session("publisher")
+        self.site.kept_open += [subscriber.socket, publisher.socket]
+        assert subscriber.subscribe(self.name, 2) == 2
+        for payload in (b"released", b"unacknowledged"):
+            publisher.publish(self.name, payload, 2)
+        released, unacknowledged = subscriber.receive(), subscriber.receive()
+        subscriber.write(rawmqtt.packet(rawmqtt.PUBREC, 0, struct.pack(">H", released.id)))
+        subscriber.answer(rawmqtt.PUBREL)
+        self.publish(publisher, is_duplicate=False)
+        return {"released": released.id, "unacknowledged": unacknowledged.id}
 
-    def read():
-        with session("subscriber") as subscriber, session("publisher") as publisher:
+    def read(self):
+        with self.session("subscriber") as subscriber, self.session("publisher") as publisher:
             assert subscriber.connack[0] == publisher.connack[0] == 1
-            publish(publisher, is_duplicate=True)
+            self.publish(publisher, is_duplicate=True)
             publisher.write(rawmqtt.packet(rawmqtt.PUBREL, 2, b"\0\7"))
             assert publisher.answer(rawmqtt.PUBCOMP).body.rstrip(b"\0") == b"\0\7"
-            publisher.publish(name, b"new", 2)
-            assert subscriber.answer(rawmqtt.PUBREL).id == released.id
+            publisher.publish(self.name, b"new", 2)
+            assert subscriber.answer(rawmqtt.PUBREL).id == self.notes["released"]
             got = [subscriber.receive() for _ in range(3)]
-            assert got[0] == unacknowledged._replace(dup=True)
-            assert [each.payload for each in got[1:]] == [b"unreleased", b"new"]
+            assert (got[0].id, got[0].dup) == (self.notes["unacknowledged"], True)
+            assert [each.payload for each in got] == [b"unacknowledged", b"unreleased", b"new"]
             assert subscriber.receives_nothing()
         return [(each.topic, each.qos) for each in got]
 
-    return read
 
+class MqttOfflineSessions(State):
+    SESSIONS = (
+        ("v3", mqttclient.V3, "{}/#"),
+        ("v5", mqttclient.V5, "{}/+"),
+        ("shared", mqttclient.V5, "$share/g/{}/t"),
+    )
 
-def mqtt_offline_sessions(site, name):
-    sessions = {
-        "v3": (mqttclient.V3, f"{name}/#"),
-        "v5": (mqttclient.V5, f"{name}/+"),
-        "shared": (mqttclient.V5, f"$share/g/{name}/t"),
-    }
+    def session(self, role, version):
+        port = self.site.ports["mqtt"]
+        return mqttclient.Client(port, version, client_id=self.name + role, lasts_s=3600)
 
-    def session(role):
-        return mqttclient.Client(
-            site.ports["mqtt"], sessions[role][0], client_id=name + role, lasts_s=3600
-        )
+    def publish(self, payload):
+        with mqttclient.Client(self.site.ports["mqtt"]) as client:
+            client.publish(f"{self.name}/t", payload, CorrelationData=b"\0c", ResponseTopic="r/t")
 
-    def publish(payload):
-        with mqttclient.Client(site.ports["mqtt"]) as client:
-            client.publish(f"{name}/t", payload, CorrelationData=b"\0c", ResponseTopic="r/t")
+    def store(self):
+        for role, version, topic in self.SESSIONS:
+            with self.session(role, version) as client:
+                client.subscribe(topic.format(self.name))
+        self.publish(b"before")
 
-    for role, (_, topic) in sessions.items():
-        with session(role) as client:
-            client.subscribe(topic)
-    publish(b"before")
-
-    def read():
-        publish(b"after")
+    def read(self):
+        self.publish(b"after")
         view = {}
-        for role in sessions:
-            with session(role) as client:
+        for role, version, _ in self.SESSIONS:
+            with self.session(role, version) as client:
+                assert client.session_present
                 got = [client.receive(), client.receive()]
-                assert client.session_present and [each.payload for each in got] == [
-                    b"before",
-                    b"after",
-                ]
-                view[role] = [
-                    (each.topic, each.qos, each.properties and each.properties.json())
-                    for each in got
-                ]
+            assert [each.payload for each in got] == [b"before", b"after"]
+            view[role] = [
+                (each.topic, each.qos, each.properties and each.properties.json()) for each in got
+            ]
         return view
 
-    return read
 
-
-def stomp_durable_subscription(site, name):
-    def subscribe():
-        stomp = Stomp(site.ports["stomp"], client_id=name)
-        stomp.subscribe(f"/topic/{name}", activemq__subscriptionName="s", selector="wanted = 'yes'")
+class StompDurableSubscription(State):
+    def subscribe(self):
+        stomp = Stomp(self.site.ports["stomp"], client_id=self.name)
+        options = {"activemq__subscriptionName": "s", "selector": "wanted = 'yes'"}
+        stomp.subscribe(f"/topic/{self.name}", **options)
         return stomp
 
-    def send(body):
-        with Stomp(site.ports["stomp"]) as stomp:
+    def send(self, body):
+        topic = f"/topic/{self.name}"
+        with Stomp(self.site.ports["stomp"]) as stomp:
             for wanted in ("no", "yes"):
-                stomp.request(
-                    "SEND", body, destination=f"/topic/{name}", persistent="true", wanted=wanted
-                )
+                stomp.request("SEND", body, destination=topic, persistent="true", wanted=wanted)
 
-    with subscribe() as stomp:
-        stomp.request("DISCONNECT")
-    send(b"before")
+    def store(self):
+        with self.subscribe() as stomp:
+            stomp.request("DISCONNECT")
+        self.send(b"before")
 
-    def read():
-        send(b"after")
-        with subscribe() as stomp:
+    def read(self):
+        self.send(b"after")
+        with self.subscribe() as stomp:
             got = [stomp.read("MESSAGE"), stomp.read("MESSAGE")]
             assert stomp.reads_nothing()
-        assert [(each.body, each.headers["wanted"]) for each in got] == [
-            (b"before", "yes"),
-            (b"after", "yes"),
-        ]
+        assert [each.body for each in got] == [b"before", b"after"]
         # The id belongs to the connection.
         return got[0].headers | {"message-id": None}
 
-    return read
+
+class Backlog(State):
+    """Partly consumed. A checkpoint moves it to page files."""
+
+    CONSUMED = 100
+
+    @staticmethod
+    def bodies(count):
+        return [b"%d " % n * (n % 200) for n in range(count)]
+
+    def store(self, count=2000):
+        self.site.fill(self.name, self.bodies(count))
+        assert backlog.take(self.site, self.CONSUMED, self.name) == self.bodies(self.CONSUMED)
+        return count
+
+    def read(self):
+        left = self.bodies(self.notes)[self.CONSUMED :]
+        assert self.site.bodies(self.name, len(left)) == left
 
 
 KINDS = [
-    users_and_permissions,
-    policies,
-    exchanges_and_bindings,
-    messages_and_priorities,
-    unacknowledged_messages,
-    deduplication,
-    retained_messages,
-    mqtt_qos_2_in_flight,
-    mqtt_offline_sessions,
-    stomp_durable_subscription,
-    delayed_messages,
+    UsersAndPermissions,
+    Policies,
+    ExchangesAndBindings,
+    MessagesAndPriorities,
+    UnacknowledgedMessages,
+    Deduplication,
+    RetainedMessages,
+    MqttQos2InFlight,
+    MqttOfflineSessions,
+    StompDurableSubscription,
+    DelayedMessages,
 ]

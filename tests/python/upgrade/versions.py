@@ -1,29 +1,18 @@
-"""Brokers of an earlier release, and comparisons with what they answered."""
+"""The behaviour flags of earlier releases, and comparisons with what those answered."""
 
 import pytest
-
-from releases import RELEASES, release_binary
-from sites import Site
-
-
-def has_format_3(commit):
-    """AMQP 1.0, OpenWire, SQS, SNS, keys, bridges and most commands came with that format."""
-    return RELEASES[commit].data_format >= 3
-
-
-def old_site(commit, directory, settings=None):
-    """It runs the release under test once `program` is None."""
-    site = Site(directory, settings)
-    site.program, site.commit = release_binary(commit), commit
-    if not has_format_3(commit):
-        site.settings["listeners.aws"] = "off"
-    return site
 
 
 def enabled_flags(site):
     """Releases before format 4 have no behaviour flags."""
     status, flags = site.ask("GET", "behaviours")
     return set() if status == 404 else {flag["name"] for flag in flags if flag["enabled"]}
+
+
+def disable_flags(site):
+    """As in data that an even earlier release has created."""
+    for flag in enabled_flags(site):
+        site.api("PUT", f"behaviours/{flag}", {"enabled": False})
 
 
 def differences(old, new, path=""):
