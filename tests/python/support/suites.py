@@ -19,6 +19,7 @@ DEFAULT_SUITES = {
     "aws": "AWS APIs, with the SDKs for Python and Node.js",
     "bridges": "bridges to a second Isthmus and to mocks",
     "senders": "the delivery contract of all senders; needs a single pytest process",
+    "upgrade": "the archived data of earlier releases",
 }
 # These need a setup, so they run only if `-m` names the suite or an argument names the file.
 OPT_IN_SUITES = {
@@ -33,7 +34,7 @@ FOLDERS = {
     "aws": "aws",
     "bridges": "bridges",
     "senders": "senders",
-    "upgrade": "soak_only",
+    "upgrade": "upgrade",
     "whole": "soak_only",
 }
 # The Flink tests download it, and then isolate it themselves.

@@ -1,4 +1,4 @@
-"""Scripts that use the command line of the earlier releases keep working."""
+"""Scripts that use the command line of the previous release keep working."""
 
 import json
 import os
@@ -8,8 +8,11 @@ import subprocess
 import pytest
 
 from broker import binary
-from releases import RELEASES, release_binary
-from versions import assert_kept, old_site, shape
+from releases import release_binary
+from sites import Site
+from versions import assert_kept, shape
+
+pytestmark = pytest.mark.soak_only
 
 OPTION = re.compile(
     r"^ +(?:(-\w), )?(--[\w-]+)( <)?(.*?)(?=^ +(?:-\w, )?--[\w-]+(?: <| ?\[|\.\.\.|  |$)|\Z)",
@@ -17,13 +20,9 @@ OPTION = re.compile(
 )
 
 
-# The old names are hidden aliases.
-RENAMED = {
-    "--days": "--validity",
-    "--max-age": "--retention",
-    "--remove-tag": "--untag",
-    "--seconds": "--duration",
-}
+# The changelog lists these.
+REMOVED_COMMANDS = ("behaviours",)
+REMOVED_OPTIONS = ("--semantics",)
 
 
 def command(program, *words):
@@ -32,17 +31,8 @@ def command(program, *words):
     options = {}
     for short, name, has_value, description in OPTION.findall(text):
         notes = dict(re.findall(r"\[(default|env|possible values): ([^]=]*)=?]", description))
-        if name in ("--url", "--user"):
-            # These depend on the environment now; the script below relies on the default user.
-            notes.pop("default", None)
-        if words[:1] == ("permissions",) and name == "--vhost":
-            # Lists default to all virtual hosts; the script below relies on "/" for changes.
-            notes.pop("default", None)
-        if description.startswith(("DAYS>", "SECONDS>")) and "default" in notes:
-            notes["default"] += description[0].lower()
-        if (*words, name) == ("users", "add", "--tags"):
-            # Its empty default removed the tags of an existing user.
-            notes.pop("default", None)
+        if name in REMOVED_OPTIONS:
+            continue
         values = dict.fromkeys(re.findall(r"[\w-]+", notes.pop("possible values", "")), True)
         options[name] = {"has value": bool(has_value), "values": values, **notes} | (
             {"short": short} if short else {}
@@ -50,7 +40,7 @@ def command(program, *words):
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)[1]
     # A group of alternatives is one argument.
     usage = re.sub(r"<(\w+)\|.*>", r"<\1>", usage)
-    # From 0.4 on, the top level lists its commands under several headings.
+    # The top level lists its commands under several headings.
     heading = "Commands" if words else r"(?!Examples)[A-Z][^:\n]*"
     listed = "\n".join(re.findall(rf"^{heading}:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL))
     names = re.findall(r"^  ([a-z][\w-]*)(?:  |$)", listed, re.MULTILINE)
@@ -62,39 +52,34 @@ def commands(program, *words):
     own, names = command(program, *words)
     found = {" ".join(words): own}
     for name in names:
-        if name != "help":
+        if name not in ("help", *REMOVED_COMMANDS):
             found |= commands(program, *words, name)
     return found
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_commands_and_options_remain(commit):
-    old = commands(release_binary(commit))
+def test_commands_and_options_remain():
+    old = commands(release_binary())
     new = {name: command(binary(), *name.split())[0] for name in old}
     assert "--data-dir" in old["serve"]["options"] and "storage verify" in old
     print(f"{len(old)} commands, {sum(len(each['options']) for each in old.values())} options")
     for name in old:
-        for option in old[name]["options"].keys() & RENAMED.keys():
-            value = "7D" if option == "--max-age" else "7"
-            subprocess.check_output([binary(), *name.split(), f"{option}={value}", "-h"])
-            new[name]["options"][option] = new[name]["options"][RENAMED[option]]
         new[name]["required"] = max(old[name]["required"], new[name]["required"])
     assert_kept(old, new)
 
 
 SCRIPT = """
 status
-queues declare jobs --type quorum --argument x-delivery-limit=10
-policies set short ^jobs max-length=10000 message-ttl=60000
-users add anna --tags monitoring
-permissions set anna --read ^orders$
-access-keys add anna
-access-keys revoke test
+queues create jobs --type quorum --argument x-delivery-limit=10
+policies create short ^jobs max-length=10000 message-ttl=60000
+users create anna --tags monitoring
+permissions create anna --read ^orders$
+access-keys create anna
+access-keys delete test
 access-keys enable test
 publish jobs hello --property content_type=text/plain
 get jobs --json
 get jobs --take
-bridges set b {"src-queue":"in","dest-queue":"out"}
+bridges create b {"src-queue":"in","dest-queue":"out"}
 bridges test b
 bridges pause b
 bridges resume b
@@ -117,7 +102,7 @@ queues purge missing
 queues purge jobs
 bridges delete b
 policies delete short
-permissions clear anna
+permissions delete anna
 users delete anna
 queues delete jobs
 """
@@ -146,25 +131,12 @@ def run_script(program, site):
 
 @pytest.mark.parametrize("upgraded", ["cli", "broker", "both"])
 def test_a_script_gets_the_same_exit_codes_and_fields(tmp_path, upgraded):
-    old = release_binary("dfe51ce2")
-    with old_site("dfe51ce2", tmp_path / "old") as site:
-        before = run_script(old, site)
-    with old_site("dfe51ce2", tmp_path / "new") as site:
-        site.program = old if upgraded == "cli" else None
-        after = run_script(old if upgraded == "broker" else binary(), site.restart())
-    assert_kept(before, after)
+    def results(name, cli, broker):
+        site = Site(tmp_path / name)
+        site.program = broker
+        with site:
+            return run_script(cli, site)
 
-
-def test_filters_that_an_old_broker_would_ignore_change_no_permissions(tmp_path):
-    with old_site("9bf23afd", tmp_path) as site:
-        before = site.ask("GET", "permissions/%2F/guest")
-        url = f"http://127.0.0.1:{site.ports['http']}"
-        done = subprocess.run(
-            [binary(), "permissions", "--url", url, "create", "guest", "--publish", "a/#"],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert done.returncode == 1, done
-        assert site.ask("GET", "permissions/%2F/guest") == before
-        assert "upgrade all nodes first" in done.stderr
+    old, new = release_binary(), binary()
+    cli, broker = {"cli": (new, old), "broker": (old, new), "both": (new, new)}[upgraded]
+    assert_kept(results("old", old, old), results("new", cli, broker))

@@ -1,9 +1,7 @@
-"""Configuration files, environment variables and `--set` keys of the earlier releases keep working."""
+"""Configuration files, environment variables and `--set` keys of the previous release keep working."""
 
-import contextlib
 import json
 import re
-import socket
 import subprocess
 import tomllib
 
@@ -12,27 +10,19 @@ import pytest
 from broker import Broker, binary
 from helpers import eventually
 from ports import Ports
-from releases import RELEASES, ROOT, release_binary, release_file
+from releases import ROOT, release_binary, release_file
 from sites import Client
 from versions import assert_kept
 
-pytestmark = pytest.mark.parametrize("commit", RELEASES)
+pytestmark = pytest.mark.soak_only
 # Nothing listens here.
 CLOSED = "127.0.0.1:9"
 QUERY = {"in_group": "cn=admins,dc=example,dc=com"}
-# docs/guides/upgrading.md describes these.
+# The changelog lists these.
 NEW_DEFAULTS = {
-    "alarms.disk_free",
-    "audit_log.bytes_max",
+    "amqp.deduplicate_while_queued",
+    "aws.firehose.backlog_bytes",
     "aws.sns.sign_for_queues",
-    "cluster.log_kept_bytes",
-    "mqtt.connect_bytes_max",
-    "storage.checkpoint_after_bytes",
-    "storage.segment_bytes",
-    "limits.outbox_bytes_max",
-    "listeners.aws",
-    "listeners.awss",
-    "tls.handshake_timeout",
 }
 
 
@@ -55,8 +45,8 @@ def toml(value):
     return "[" + ", ".join(map(toml, value)) + "]" if isinstance(value, list) else json.dumps(value)
 
 
-def defaults(commit):
-    return flat(tomllib.loads(release_file(commit, "config/isthmus.toml")))
+def defaults():
+    return flat(tomllib.loads(release_file("config/isthmus.toml")))
 
 
 def current_defaults():
@@ -91,7 +81,7 @@ def create_files(program, directory):
 
 
 def switched_on(directory, peer_port):
-    """A value for each key whose default is empty, zero or off."""
+    """Values for keys whose default is empty, zero or off."""
     ca, path = str(directory / "ca.pem"), lambda name: str(directory / name)
     sections = {
         "listeners": {"server_names": ["localhost=mqtt"], "proxy_protocol_from": ["127.0.0.2"]},
@@ -185,10 +175,10 @@ def switched_on(directory, peer_port):
 
 
 @pytest.fixture
-def every_key(tmp_path, commit):
-    create_files(release_binary(commit), tmp_path)
+def every_key(tmp_path):
+    create_files(release_binary(), tmp_path)
     with Ports() as ports:
-        keys = defaults(commit)
+        keys = defaults()
         keys |= {
             key: value
             for key, value in switched_on(tmp_path, *ports.take(1)).items()
@@ -200,11 +190,6 @@ def every_key(tmp_path, commit):
             if key.startswith("listeners.") and str(value).startswith("127.")
         }
         keys["data_dir"] = str(tmp_path / "data")
-        unset = {key for key, value in keys.items() if value in ("", [], {}, 0, "off", "0s")}
-        # `jwks_file` excludes `jwks_url`; 6153206 has the keys of AWS's listeners, but no such service.
-        # The keys that came with format 4 are set to their defaults.
-        unset &= defaults("dfe51ce2").keys()
-        assert unset <= {"auth.oauth2.jwks_file", "listeners.aws", "listeners.awss"}
         # An empty table has no form on the command line.
         yield {key: value for key, value in keys.items() if value != {}}
 
@@ -244,11 +229,11 @@ def as_environment(keys, _directory):
 
 
 @pytest.mark.parametrize("form", [as_file, as_arguments, as_environment])
-def test_every_key_is_switched_on(tmp_path, every_key, commit, form, monkeypatch):
+def test_a_configuration_with_every_key_starts(tmp_path, every_key, form, monkeypatch):
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         monkeypatch.setenv(name, "test")
     broker, listeners = form(every_key, tmp_path), []
-    for broker.program in (release_binary(commit), None):
+    for broker.program in (release_binary(), None):
         with broker:
             client = Client(**broker.ports)
             eventually(lambda client=client: client.ask("GET", "queues/%2F/imported")[0] == 200)
@@ -259,9 +244,9 @@ def test_every_key_is_switched_on(tmp_path, every_key, commit, form, monkeypatch
     assert listeners[0] <= listeners[1]
 
 
-def test_only_documented_defaults_have_changed(commit):
+def test_only_documented_defaults_have_changed():
     assert_kept(
-        {key: value for key, value in defaults(commit).items() if key not in NEW_DEFAULTS},
+        {key: value for key, value in defaults().items() if key not in NEW_DEFAULTS},
         current_defaults(),
     )
 
@@ -277,7 +262,7 @@ def candidates(default):
     return []
 
 
-def test_values_that_were_valid_stay_valid(tmp_path, commit):
+def test_values_that_were_valid_stay_valid(tmp_path):
     """Each is the only key in its file, so it must also fit the new defaults of the others."""
 
     def problems(program):
@@ -287,10 +272,10 @@ def test_values_that_were_valid_stay_valid(tmp_path, commit):
         return done.returncode and done.stderr
 
     file, valid, refused = tmp_path / "isthmus.toml", 0, {}
-    for key, default in defaults(commit).items():
+    for key, default in defaults().items():
         for value in candidates(default):
             file.write_text(f"{key} = {toml(value)}\n")
-            if not problems(release_binary(commit)):
+            if not problems(release_binary()):
                 valid += 1
                 if found := problems(binary()):
                     refused[key, value] = found
@@ -298,44 +283,11 @@ def test_values_that_were_valid_stay_valid(tmp_path, commit):
     assert valid and not refused, refused
 
 
-def test_ports_of_new_listeners_may_be_in_use(tmp_path, commit):
-    """As on a machine that also runs LocalStack or RabbitMQ."""
-
-    def addresses(keys):
-        return {
-            key: value
-            for key, value in keys.items()
-            if key.startswith("listeners.") and ":" in str(value)
-        }
-
-    old = addresses(defaults(commit))
-    subprocess.run(
-        [release_binary(commit), "certs", "dev", "--out", tmp_path / "certs"], check=True
-    )
-    paths = {
-        "data_dir": "data",
-        "tls.certificate": "certs/server.pem",
-        "tls.key": "certs/server.key",
-    }
-    keys = dict.fromkeys(old, "127.0.0.1:0") | {
-        key: str(tmp_path / path) for key, path in paths.items()
-    }
-    broker = as_file(keys, tmp_path)
-    with contextlib.ExitStack() as stack:
-        for key, address in addresses(current_defaults()).items():
-            if key not in old:
-                stack.enter_context(socket.create_server(("127.0.0.1", int(address.split(":")[1]))))
-        for broker.program in (release_binary(commit), None):
-            with broker:
-                assert Client(**broker.ports).ask("GET", "/health/live")[0] == 200
-                assert broker.stop() == 0
-
-
 @pytest.mark.parametrize("name", ["isthmus", "development", "production", "tls-edge", "cluster"])
-def test_shipped_files_pass_the_check(tmp_path, commit, name):
+def test_shipped_files_pass_the_check(tmp_path, name):
     file = tmp_path / f"{name}.toml"
     # "auto" needs this machine's name in cluster.nodes.
-    file.write_text(release_file(commit, f"config/{file.name}").replace('node = "auto"', "node = 1"))
+    file.write_text(release_file(f"config/{file.name}").replace('node = "auto"', "node = 1"))
     done = subprocess.run(
         [binary(), "check", file], cwd=tmp_path, capture_output=True, text=True, check=False
     )

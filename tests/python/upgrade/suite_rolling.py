@@ -6,26 +6,33 @@ import re
 import pytest
 
 import backlog
-from cluster import STABLE_LEADER, Cluster
+from archive import NEWEST_FORMAT
+from broker import DidNotStart
+from cluster import STABLE_LEADER, Cluster, words
+from destinations import Destinations
 from load_clients import ActiveMq, Bridged, Paho, Pika, Proton, Sns, Sqs, StompPy, Transacted
-from releases import RELEASES, release_binary
+from releases import release_binary
 from sites import Client, until
+from state import Connector, for_each
+from state_converted import HeldByShovel, LambdaConsumer, MixedPolicy
 from traffic import Traffic
-from versions import enabled_flags
+from versions import disable_flags
+
+pytestmark = pytest.mark.soak_only
 
 BACKLOG = backlog.bodies(60_000)
+OLD_FORMAT = 6
 
 
-@pytest.fixture(params=["dfe51ce2", "b81cc1e0", "9bf23afd"])
-def cluster(tmp_path, request):
+@pytest.fixture
+def cluster(tmp_path):
+    """It runs the previous release, with all behaviour flags disabled."""
     settings = (
         backlog.SETTINGS | STABLE_LEADER | {"cluster.token": "a token of sixteen bytes or more"}
     )
-    with contextlib.closing(Cluster(tmp_path, settings)) as cluster:
-        cluster.commit = request.param
+    with contextlib.closing(Cluster(tmp_path, settings, program=release_binary())) as cluster:
         cluster.lay_out()
         for node in cluster.nodes.values():
-            node.program = release_binary(cluster.commit)
             names = ("mqtt", "stomp", "any", "aws")
             for name, port in zip(names, cluster.ports.take(len(names)), strict=True):
                 node.settings[f"listeners.{name}"] = f"127.0.0.1:{port}"
@@ -33,7 +40,21 @@ def cluster(tmp_path, request):
         cluster.heal()
         cluster.wait_for_guest()
         cluster.wait_for_format()
+        disable_flags(cluster.leader().admin)
         yield cluster
+
+
+@pytest.fixture
+def destinations():
+    with Destinations(0) as server:
+        yield server
+
+
+def to_convert(cluster, destinations, group):
+    """Definitions with waiting messages, which are lost unless the upgrade converts them."""
+    site = Connector(cluster.leader().ports, destinations)
+    kinds = {"policy": MixedPolicy, "shovel": HeldByShovel, "function": LambdaConsumer}
+    return [kind(site, f"{name}-{group}") for name, kind in kinds.items()]
 
 
 def start_traffic(cluster):
@@ -84,20 +105,38 @@ def formats(cluster):
 
 
 def roll_back(cluster, traffic):
-    """Two nodes are upgraded, and one of them leads before both return to the old release."""
-    *standbys, _ = leader_last(cluster)
+    """An upgraded node leads, and so converts. Then all nodes return to the old release."""
+    *standbys, old_leader = leader_last(cluster)
     for node in standbys:
         restart_with(None, node, traffic)
+    words(cluster.transfer(standbys[0].number), "upgrade:")
+    traffic.wait_for_progress()
+    cluster.transfer(old_leader.number)
+    traffic.wait_for_progress()
+    for node in standbys:
+        restart_with(release_binary(), node, traffic)
+    # Its log has the entries that it wrote with the new release.
     cluster.transfer(standbys[0].number)
     traffic.wait_for_progress()
-    for node in reversed(standbys):
-        restart_with(release_binary(cluster.commit), node, traffic)
+
+
+def assert_old_release_refuses(node):
+    assert node.stop() == 0, node.log()
+    node.program = release_binary()
+    with pytest.raises(DidNotStart, match=r"format|newer"):
+        node.start()
+    node.program = None
+    node.start()
 
 
 @pytest.mark.parametrize("rolls_back_first", [False, True], ids=["direct", "after_a_rollback"])
-def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
+def test_nothing_confirmed_is_lost_or_changed(cluster, destinations, rolls_back_first):
+    def read_converted(group):
+        for_each(to_convert(cluster, destinations, group), lambda state: state.read())
+
     backlog.fill(cluster.leader().admin, BACKLOG, [node.data_dir for node in cluster.running])
-    flags = enabled_flags(cluster.leader().admin)
+    for group in ("rolled-back", "upgraded"):
+        for_each(to_convert(cluster, destinations, group), lambda state: state.store())
     traffic, taken = start_traffic(cluster), []
     try:
         with traffic.running("consume"):
@@ -105,11 +144,12 @@ def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
                 traffic.wait_for_progress()
                 if rolls_back_first:
                     roll_back(cluster, traffic)
+                    read_converted("rolled-back")
                 for node in leader_last(cluster):
-                    assert formats(cluster) == {RELEASES[cluster.commit].data_format}
+                    assert formats(cluster) == {OLD_FORMAT}
                     taken += backlog.take(node.admin, len(BACKLOG) // 6)
                     restart_with(None, node, traffic)
-                until(lambda: formats(cluster), lambda seen: seen == {6})
+                until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
                 traffic.wait_for_progress()
                 # Every node must have all the data in the new format.
                 for node in leader_last(cluster):
@@ -125,6 +165,8 @@ def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
         print(*(each.summary() for each in traffic.ledgers), sep="\n")
     assert {each.client.name: each.faults() for each in traffic.ledgers if each.faults()} == {}
     assert taken == BACKLOG
-    admin = cluster.leader().admin
-    assert admin.count("backlog") == 0
-    assert enabled_flags(admin) == flags
+    assert cluster.leader().admin.count("backlog") == 0
+    read_converted("upgraded")
+    for node in leader_last(cluster):
+        assert_old_release_refuses(node)
+        cluster.wait_whole()
