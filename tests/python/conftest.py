@@ -78,13 +78,6 @@ def stream_peer(tmp_path_factory):
         yield peer
 
 
-@pytest.fixture
-def disable_stream_flag(stream_peer):
-    """Disables `stream-arguments` for one test, as in an upgraded data directory."""
-    yield lambda: stream_peer.set_flag(False)
-    stream_peer.set_flag(True)
-
-
 @pytest.fixture(scope="session")
 def federation_servers(tmp_path_factory):
     with Servers(tmp_path_factory.mktemp("federation")) as servers:

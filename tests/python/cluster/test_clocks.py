@@ -14,7 +14,6 @@ from cluster import STABLE_LEADER, words
 from distant import fails, replica_of, succeeds, wait_caught_up
 from faults import Shim, ShimmedCluster
 from helpers import eventually
-from releases import release_binary_or_skip
 from test_management import ask
 
 DAY_S = 86_400
@@ -142,26 +141,6 @@ def test_a_restarted_replica_is_not_promoted_with_a_wrong_clock(tmp_path: Path) 
         eventually(lambda: "expire early" in fails(replica, "promote", "--yes"), WITHIN_S)
         succeeds(replica, "promote", "--yes", "--trust-clock")
         eventually(lambda: not stored.exists(), WITHIN_S)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("is_outage", [True, False], ids=["long outage", "wrong clock"])
-def test_a_partly_upgraded_cluster_expires_nothing_early(tmp_path: Path, is_outage: bool) -> None:
-    with ShimmedCluster(tmp_path, program=release_binary_or_skip("b81cc1e0")) as cluster:
-        upgraded, stale = cluster.leader(), cluster.standby()
-        third = cluster.standby(other_than=[stale])
-        # With the longer log, only the upgraded node can win the election after the restart.
-        stale.kill()
-        publish(upgraded, "orders", b"old")
-        cluster.kill(upgraded.number, third.number)
-        upgraded.program = None
-        for number in cluster.nodes if is_outage else [upgraded.number]:
-            cluster.shims[number].set_clock(SKEW_S)
-        cluster.start_nodes(upgraded.number, stale.number)
-        publish(stale, "orders", b"new")
-        upgraded.kill()
-        cluster.start_nodes(third.number)
-        assert peek(cluster.leader(), "orders") == ([b"new"] if is_outage else [b"old", b"new"])
 
 
 def test_catching_up_does_not_age_new_messages(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ import pytest
 
 from cluster import Cluster, words
 from helpers import eventually, get_all
+from releases import release_binary_or_skip
 from test_cluster_members import PERSISTENT, SMALL
-from test_upgrade import install, old_binary, old_format  # noqa: F401 (fixtures)
 
 # A busy machine must not change the leader.
 SETTINGS = SMALL | {"cluster.election_timeout": "3s"}
@@ -72,22 +72,30 @@ def test_a_standby_keeps_its_backlog_and_a_killed_transfer_resumes(tmp_path):
 
 
 @pytest.mark.soak
-def test_snapshots_pass_between_releases(tmp_path, old_binary):  # noqa: F811
+def test_snapshots_pass_between_releases(tmp_path):
+    previous = release_binary_or_skip()
     cluster, sent = Cluster(tmp_path, SETTINGS), []
     try:
         cluster.lay_out()
-        install(cluster.nodes[1], old_binary)
+        # A cluster that the new release has formed would refuse the previous one.
+        for node in cluster.nodes.values():
+            node.program = previous
         cluster.heal()
         cluster.wait_for_guest()
+        cluster.wait_for_format()
+        for number in (2, 3):
+            cluster.nodes[number].stop()
+            cluster.nodes[number].program = None
+            cluster.heal()
         for leader, standby in ((1, 2), (2, 1), (2, 3)):
             cluster.transfer(leader)
             fall_behind(cluster, cluster.nodes[standby], sent)
             assert cluster.heal().number == leader
             words(cluster.nodes[standby], "snapshot")
         cluster.kill(1)
-        install(cluster.nodes[1], None)
+        cluster.nodes[1].program = None
         cluster.heal()
-        eventually(lambda: cluster.leader().status()["format"] >= 4, 30)
+        cluster.wait_for_format()
         fall_behind(cluster, cluster.nodes[1], sent)
         cluster.heal()
         assert_has_all(cluster, cluster.nodes[1], sent)

@@ -10,8 +10,6 @@ from broker import Broker, DidNotStart
 from cluster import STABLE_LEADER, Cluster, words
 from distant import replica_of, wait_caught_up
 from encrypted import files_of, peek, publish, run
-from helpers import eventually
-from releases import release_binary_or_skip
 
 pytestmark = pytest.mark.heavy
 
@@ -129,49 +127,3 @@ def test_a_reverted_primary_refuses_clients_and_names_its_replica(tmp_path):
         assert replica.end_stop() == 1
         with pytest.raises(pika.exceptions.AMQPError):
             node.restart().connect()
-
-
-def run_standalone(node, program):
-    standalone = Broker(node.data_dir)
-    standalone.program = program
-    with standalone:
-        publish(standalone, "strays", b"stray")
-        standalone.stop()
-
-
-@pytest.mark.soak
-def test_a_member_that_the_previous_release_ran_standalone_does_not_rejoin(tmp_path):
-    previous = release_binary_or_skip("b81cc1e0")
-    with Cluster(tmp_path, SETTINGS, program=previous) as cluster:
-        publish(cluster.leader(), "invoices", *BODIES)
-        stray = cluster.wait_whole()
-        cluster.kill(*cluster.nodes)
-        run_standalone(stray, previous)
-        for node in cluster.nodes.values():
-            node.program = None
-        assert "has run as a standalone broker" in refusal(stray)
-        for kind in Broker, Forced:
-            with kind(stray.data_dir) as standalone:
-                assert peek(standalone, "strays") == [b"stray"]
-        stray.wipe()
-        cluster.heal()
-        assert peek(cluster.transfer(stray.number), "invoices") == BODIES
-
-
-@pytest.mark.soak
-def test_a_node_stops_when_such_a_member_leads_with_the_previous_release(tmp_path):
-    previous = release_binary_or_skip("b81cc1e0")
-    with Cluster(tmp_path, SETTINGS, program=previous) as cluster:
-        intact, stray = cluster.leader(), cluster.standby()
-        stray.stop()
-        publish(intact, "invoices", *BODIES)
-        cluster.kill(*(node.number for node in cluster.running))
-        run_standalone(stray, previous)
-        intact.program = None
-        cluster.start_nodes(intact.number, stray.number)
-        eventually(lambda: not intact.is_running, 40)
-        assert intact.end_stop() == 1 and f"the leader, node {stray.number}," in intact.output[-1]
-        stray.kill()
-        stray.wipe()
-        cluster.heal()
-        assert peek(cluster.leader(), "invoices") == BODIES

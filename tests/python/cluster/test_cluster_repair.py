@@ -14,7 +14,6 @@ from clusterload import held
 from distant import replica_of, wait_caught_up
 from faults import flip_bit
 from helpers import eventually
-from releases import release_binary_or_skip
 from test_cluster_damage import PERSISTENT, SMALL, verify
 from test_replica import encrypted, findings, metric
 
@@ -96,34 +95,6 @@ def test_a_node_without_a_checkpoint_completes_the_majority(cluster: Cluster) ->
     wait_repaired(node)
     publish(cluster.leader(WITHIN_S), "later", [1])
     assert_intact(cluster, node)
-
-
-@pytest.mark.soak
-def test_the_previous_release_refuses_a_directory_during_its_repair(tmp_path: Path) -> None:
-    previous = release_binary_or_skip("b81cc1e0")
-    with Cluster(tmp_path, SMALL | STABLE_LEADER, program=previous) as cluster:
-        node = cluster.standby()
-        node.program = None
-        node.restart()
-        eventually((node.data_dir / "cluster-position").exists, WITHIN_S)
-        publish(cluster.wait_whole(), "later", BACKLOG)
-        cluster.wait_whole()
-        cluster.kill(*cluster.nodes)
-        max(node.data_dir.glob("log-*.seg")).unlink()
-        node.start().kill()
-        assert (node.data_dir / "vote-floor").exists()
-        node.program = previous
-        with pytest.raises(DidNotStart, match="version"):
-            node.start()
-        node.program = None
-        cluster.start_nodes()
-        wait_repaired(node)
-        for program in previous, None:
-            node.program = program
-            node.restart()
-            publish(cluster.wait_whole(), "more", BACKLOG[:100])
-        assert "found damaged data" not in node.log()
-        assert held(cluster.transfer(node.number), "later") == BACKLOG
 
 
 def test_a_node_with_a_damaged_log_elects_nobody_who_lacks_its_entries(cluster: Cluster) -> None:

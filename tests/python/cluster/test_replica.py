@@ -15,7 +15,6 @@ from distant import WITHIN_S, fails, replica_of, seen_by, succeeds, wait_caught_
 from helpers import eventually, get_all
 from test_cluster_members import PERSISTENT, SMALL, SOAK
 from test_management import ask
-from test_upgrade import install, old_binary, old_format, upgrade  # noqa: F401 (fixtures)
 
 TOKEN = {"cluster.token": "the same secret at both sites"}
 
@@ -316,25 +315,3 @@ def test_voters_join_a_promoted_replica(tmp_path):
         leader = cluster.leader()
         assert ask(leader, "GET", "overview").json["paused_after_restore"]
         assert take_all(leader) == sent
-
-
-@pytest.mark.soak
-def test_a_replica_joins_only_after_the_upgrade(tmp_path, old_binary):  # noqa: F811
-    cluster = Cluster(tmp_path, STABLE_LEADER)
-    cluster.lay_out()
-    for node in cluster.nodes.values():
-        install(node, old_binary)
-    try:
-        cluster.heal()
-        with replica_of(cluster) as replica:
-            replica.begin_start()
-            words(replica, "runs a release without replicas")
-            upgrade(cluster, 1)
-            cluster.transfer(1)
-            words(replica, "a replica needs data format 4")
-            assert len(cluster.leader().status()["members"]) == 3
-            upgrade(cluster, 2)
-            upgrade(cluster, 3)
-            wait_caught_up(cluster.leader(), replica.end_start())
-    finally:
-        cluster.close()

@@ -130,7 +130,6 @@ def test_a_leader_transfer_repeats_no_tracked_message(jvm_port: int, tmp_path: P
     ports = dict(enumerate(cluster.ports.take(3), 1))
     cluster.own_settings = {n: {"listeners.any": f"127.0.0.1:{at}"} for n, at in ports.items()}
     with cluster:
-        cluster.wait_for_format()
         port = ports[cluster.leader().number]
         producers = [Jms(port, jvm_port, f"Producers.tracked{mode}") for mode in ("", "Async")]
         for producer in producers:

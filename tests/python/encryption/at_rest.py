@@ -19,6 +19,7 @@ SMALL = {
 }
 KINDS = ("body", "record", "header", "queue", "stream", "exchange", "user", "password")
 MARKERS = {kind: f"marker-of-the-{kind}" for kind in KINDS}
+DESTINATIONS = [(MARKERS["stream"], "record"), (MARKERS["queue"], "body")]
 MESSAGES, BODY_BYTES = 60, 40_000
 CONVERTED_WITHIN_S = 3 * PATIENCE_S
 PORTS = Ports()
@@ -33,22 +34,20 @@ def bodies(kind):
     return [f"{MARKERS[kind]} {number} ".encode().ljust(BODY_BYTES) for number in range(MESSAGES)]
 
 
-def store_markers(broker, is_new_release=True):
-    """Returns once the markers are in page files, a checkpoint and the log. The previous release
-    has no streams or bridges."""
+def store_markers(broker):
+    """Returns once the markers are in page files, a checkpoint and the log."""
     first_segment = min(broker.data_dir.glob("log-*.seg"))
     user = {"password": "secret", "tags": ""}
     assert ask(broker, "PUT", f"users/{MARKERS['user']}", user).status == 201
     # Nothing listens there, so the bridge only retries.
     uri = f"amqp://bridge:{MARKERS['password']}@127.0.0.1:{PORTS.take(1)[0]}"
     bridge = {"value": {"src-queue": "outgoing", "dest-uri": uri, "dest-queue": "incoming"}}
-    if is_new_release:
-        assert ask(broker, "PUT", "parameters/shovel/%2F/bridge", bridge).status == 201
+    assert ask(broker, "PUT", "parameters/shovel/%2F/bridge", bridge).status == 201
     properties = pika.BasicProperties(delivery_mode=2, headers={"h": MARKERS["header"]})
     with channel_of(broker) as channel:
         channel.exchange_declare(MARKERS["exchange"], durable=True)
         channel.tx_select()
-        for queue, kind in destinations(is_new_release):
+        for queue, kind in DESTINATIONS:
             arguments = {"x-queue-type": "stream"} if kind == "record" else {}
             channel.queue_declare(queue, durable=True, arguments=arguments)
             channel.queue_bind(queue, MARKERS["exchange"], kind)
@@ -67,19 +66,15 @@ def store_markers(broker, is_new_release=True):
         eventually(is_purged, CONVERTED_WITHIN_S)
 
 
-def destinations(is_new_release):
-    return [(MARKERS["stream"], "record")] * is_new_release + [(MARKERS["queue"], "body")]
-
-
 def is_paged(broker):
     return all(any(broker.data_dir.glob(kind)) for kind in ("pages-*.pag", "checkpoint-*.ckp"))
 
 
-def assert_readable(broker, is_new_release=True):
+def assert_readable(broker):
     """Checks all that `store_markers` has stored, and removes nothing."""
     assert ask(broker, "GET", f"users/{MARKERS['user']}").status == 200
     assert ask(broker, "GET", f"exchanges/%2F/{MARKERS['exchange']}").status == 200
-    for queue, kind in destinations(is_new_release):
+    for queue, kind in DESTINATIONS:
         with channel_of(broker) as channel:
             # The previous reader's messages may still be on their way back.
             eventually(lambda queue=queue: message_count(channel, queue) == MESSAGES)

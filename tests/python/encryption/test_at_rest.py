@@ -7,6 +7,7 @@ import time
 import urllib.error
 import urllib.request
 
+import pika
 import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -22,13 +23,13 @@ from at_rest import (
     wait_for_states,
     write_keys,
 )
-from broker import Broker, DidNotStart
-from encrypted import files_of, new_key
+from broker import Broker
+from encrypted import new_key
 from helpers import eventually, get_all
 from streamload import channel_of
 from test_management import ask
-from test_upgrade import DURABLE, install, old_binary  # noqa: F401 (a fixture)
 
+DURABLE = pika.BasicProperties(delivery_mode=2)
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 KILLED_CYCLES = 25 if SOAK else 1
 
@@ -162,35 +163,3 @@ def test_kills_during_conversions_and_rotations_lose_nothing(tmp_path):
             recover("plain")
         with channel_of(broker.start()) as channel:
             assert get_all(channel, "meanwhile") == sent
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("old_format", [3], scope="module")
-def test_the_previous_release_is_upgraded_and_refuses_the_result(tmp_path, key, old_binary):  # noqa: F811
-    def stored():
-        # The lock file has the id of the last process.
-        return files_of(broker.data_dir) | {"isthmus.lock": b""}
-
-    broker = Broker(tmp_path / "data", SMALL)
-    install(broker, old_binary)
-    with broker:
-        store_markers(broker, is_new_release=False)
-        broker.kill()
-        assert {"body", "header", "queue", "exchange", "user"} <= set(markers_in(broker.data_dir))
-
-        install(broker, None)
-        broker.settings |= key
-        wait_for_states(broker.start(), "encrypted")
-        assert broker.stop() == 0
-        assert markers_in(broker.data_dir) == {}
-
-        before = stored()
-        install(broker, old_binary)
-        broker.settings["encryption.key_file"] = None
-        with pytest.raises(DidNotStart, match=r"format|newer"):
-            broker.start()
-        assert stored() == before
-
-        install(broker, None)
-        broker.settings |= key
-        assert_readable(broker.start(), is_new_release=False)

@@ -14,9 +14,8 @@ from at_rest import (
 )
 from cluster import STABLE_LEADER, Cluster, words
 from clusterload import Load, held
-from encrypted import new_key, run
+from encrypted import new_key
 from helpers import PATIENCE_S, eventually
-from releases import release_binary_or_skip
 
 # A node that joins needs a snapshot.
 SETTINGS = SMALL | STABLE_LEADER | {"cluster.log_kept_bytes": "1 MiB"}
@@ -100,20 +99,3 @@ def test_snapshots_pass_between_plain_and_encrypted_nodes(tmp_path):
         cluster.kill(*cluster.nodes)
         assert set(markers_in(plain.data_dir)) == set(KINDS)
         assert markers_in(first.data_dir) == markers_in(third.data_dir) == {}
-
-
-@pytest.mark.soak
-def test_a_check_fails_until_every_master_key_can_be_tested(tmp_path):
-    def checks(node):
-        commands = ("encryption", "status", "--check"), ("status", "--check")
-        results = [run(*command, "--url", node.url) for command in commands]
-        return {(code, "not tested" in printed) for code, printed in results}
-
-    settings = STABLE_LEADER | write_keys(tmp_path / "key", new_key())
-    with Cluster(tmp_path, settings, program=release_binary_or_skip("b81cc1e0")) as cluster:
-        for node in cluster.nodes.values():
-            assert checks(cluster.leader()) == {(1, True)}
-            node.program = None
-            restart(cluster, node)
-            lead(cluster, node)
-        eventually(lambda: checks(cluster.leader()) == {(0, False)}, 3 * PATIENCE_S)

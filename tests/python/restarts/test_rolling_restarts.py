@@ -1,4 +1,4 @@
-"""Applications run through HAProxy during rolling restarts, on this build and on 0.4.0."""
+"""Applications run through HAProxy during rolling restarts."""
 
 import os
 import socket
@@ -12,7 +12,6 @@ import pytest
 
 from cluster import Cluster, Node
 from helpers import eventually
-from releases import release_binary_or_skip
 from restarts.applications import Applications
 from restarts.ledger import CLIENTS, VARIABLE, Ledger
 
@@ -80,12 +79,12 @@ def restart(cluster: Cluster, node: Node) -> None:
     eventually(lambda: all(each.is_ready() for each in cluster.nodes.values()))
 
 
-def run(directory: Path, program: Path | None) -> tuple[dict[str, int], dict[str, list[str]]]:
+def run(directory: Path) -> tuple[dict[str, int], dict[str, list[str]]]:
     """Returns the figures, and the messages that violate each guarantee."""
     ledger = Ledger(directory / "ledger")
     with (
         pytest.MonkeyPatch.context() as patch,
-        BalancedCluster(directory, {"shutdown.drain_s": None}, program=program) as cluster,
+        BalancedCluster(directory, {"shutdown.drain_s": None}) as cluster,
         haproxy(cluster) as ports,
         Applications(ports, directory) as applications,
     ):
@@ -94,7 +93,7 @@ def run(directory: Path, program: Path | None) -> tuple[dict[str, int], dict[str
         wait_for_traffic(ledger, applications)
         first_term = cluster.leader().status()["term"]
         for _ in range(ROUNDS):
-            # The leader last, so that both releases have the same number of handovers.
+            # The leader last, so that each round has one handover.
             for node in sorted(cluster.nodes.values(), key=cluster.leads):
                 restart(cluster, node)
                 wait_for_traffic(ledger, applications)
@@ -110,22 +109,9 @@ def run(directory: Path, program: Path | None) -> tuple[dict[str, int], dict[str
     return result
 
 
-@pytest.fixture(scope="module")
-def report() -> Iterator[dict[str, dict[str, int]]]:
-    columns: dict[str, dict[str, int]] = {}
-    yield columns
-    print(f"\n| {ROUNDS} rolling restarts |", " | ".join(columns), "|")
-    print("|---" * (len(columns) + 1) + "|")
-    for row in next(iter(columns.values()), ()):
-        print(f"| {row} |", " | ".join(str(each[row]) for each in columns.values()), "|")
-
-
-def test_applications_only_reconnect(tmp_path: Path, report: dict) -> None:
-    report["This build"], violations = run(tmp_path, None)
+def test_applications_only_reconnect(tmp_path: Path) -> None:
+    figures, violations = run(tmp_path)
+    print(f"\n| {ROUNDS} rolling restarts | |\n|---|---|")
+    for row, figure in figures.items():
+        print(f"| {row} | {figure} |")
     assert not {name: messages[:10] for name, messages in violations.items() if messages}
-
-
-def test_the_ledger_detects_the_faults_of_0_4_0(tmp_path: Path, report: dict) -> None:
-    report["0.4.0"], violations = run(tmp_path, release_binary_or_skip("9bf23afd"))
-    for name in ("pika: lost", "JMS: unseen but marked", "paho: false wills"):
-        assert violations[name], name

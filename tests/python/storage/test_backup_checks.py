@@ -18,7 +18,7 @@ from key_service import url_of
 def test_damaged_and_interrupted_backups_are_refused(tmp_path: Path) -> None:
     good = tmp_path / "good"
     with Broker(tmp_path / "data", SMALL | {"storage.scrub_bytes_per_second": 0}) as broker:
-        store_markers(broker, is_new_release=False)
+        store_markers(broker)
         assert run("backup", url_of(broker), good)[0] == 0
         page_file = min(good.glob("pages-*")).name
         flip_bit(broker.data_dir / page_file)

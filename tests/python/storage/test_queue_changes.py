@@ -23,10 +23,8 @@ def test_a_quorum_queue_can_be_redeclared_as_classic(tmp_path: Path) -> None:
             channel.queue_declare("q", durable=True, arguments={"x-max-length": 3})
 
 
-@pytest.mark.parametrize(("enabled", "left"), [(True, [b"old"]), (False, [])])
-def test_a_new_ttl_spares_the_backlog(tmp_path: Path, enabled: bool, left: list[bytes]) -> None:
+def test_a_new_ttl_spares_the_backlog(tmp_path: Path) -> None:
     with Broker(tmp_path / "data") as broker:
-        api(broker, "PUT", "behaviours/policy-ttl-backlog", {"enabled": enabled})
         with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
@@ -39,7 +37,7 @@ def test_a_new_ttl_spares_the_backlog(tmp_path: Path, enabled: bool, left: list[
         broker.kill()
         broker.start()
         with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
-            assert get_all(connection.channel(), "q") == left
+            assert get_all(connection.channel(), "q") == [b"old"]
 
 
 def test_a_policys_ttl_applies_to_a_new_queue_after_a_restart(tmp_path: Path) -> None:

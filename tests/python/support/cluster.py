@@ -145,7 +145,7 @@ class Cluster:
         return self
 
     def wait_for_format(self):
-        """A new cluster refuses what needs the newest format until its nodes have agreed on that."""
+        """Waits for the switch to the newest format, which follows the upgrade of the last node."""
         deadline = time.monotonic() + FORMED_WITHIN_S
         while True:
             status = self.leader().status()

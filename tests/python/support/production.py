@@ -138,7 +138,7 @@ class OtherNodes:
             if status.get("leader") == STANDBY and self.nodes[0].is_ready():
                 self.nodes[0].api("/api/cluster/transfer", {})
             return False
-        if status["format"] != status["newest_format"] or not all(map(Node.is_ready, self.nodes)):
+        if not all(map(Node.is_ready, self.nodes)):
             return False
         has_http = "http" in broker.ports and PROXIES not in broker.settings
         if has_http and broker.get_json("/health/ready")["role"] != "standby":

@@ -1,14 +1,11 @@
 """The broker for tests of streams: Isthmus, or RabbitMQ 4 if RABBITMQ_PREFIX names it."""
 
-import json
 import socket
 import time
-from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 import pika
 
@@ -59,17 +56,6 @@ class Peer:
                 name, durable=True, arguments={"x-queue-type": "stream"} | named
             )
         return name
-
-    def set_flag(self, enabled: bool) -> None:
-        """Sets Isthmus's behaviour flag `stream-arguments`."""
-        request = Request(
-            f"http://127.0.0.1:{self.ports['http']}/api/behaviours/stream-arguments",
-            json.dumps({"enabled": enabled}).encode(),
-            {"authorization": "Basic " + b64encode(b"guest:guest").decode(),
-             "content-type": "application/json"},
-            method="PUT",
-        )
-        urlopen(request, timeout=20).close()
 
 
 def wait_for_port(port: int) -> None:

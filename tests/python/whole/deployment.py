@@ -85,7 +85,6 @@ class Deployment(ExitStack):
         self.cluster.start_nodes()
         self.cluster.wait_whole(WITHIN_S)
         self.cluster.wait_for_guest()
-        self.cluster.wait_for_format()
         wait_for_sqs(self.cluster)
         wait_caught_up(self.cluster.leader(), self.replica.start())
         self.endpoint, self.peer_endpoint = Endpoint(*self.voters, ca=self.ca), Endpoint(self.peer)
