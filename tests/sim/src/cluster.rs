@@ -18,7 +18,7 @@ use crate::disk::{self, DiskReader, SlowDisk, Slowness, Speed};
 use crate::encryption::Encryption;
 use crate::mesh::Site;
 use crate::net::{CloseMode, Net};
-use crate::node::{Node, NodeIncarnation, Setup};
+use crate::node::{Node, NodeIncarnation, OLD_FORMAT, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
 
 /// How long healed nodes may take until all of them are voters.

@@ -329,7 +329,8 @@ mod tests {
             }
             Err(io::Error::other("no end"))
         };
-        let staged = stage(&mut here, 1, None, sender, staging, ended).await;
+        let (_, inventory) = oneshot::channel();
+        let staged = stage(&mut here, 1, inventory, sender, staging, ended).await;
         staged.err().map(|error| error.to_string()).unwrap_or_default()
     }
 

@@ -22,13 +22,6 @@ impl Next {
     pub(crate) fn new(stage: impl Future<Output: Into<Next>> + Send + 'static) -> Self {
         Self(Some(Box::pin(stage.map(Into::into))))
     }
-
-    /// Runs all stages, for callers that have a task already.
-    pub(crate) async fn run(mut self) {
-        while let Some(stage) = self.0 {
-            self = stage.await;
-        }
-    }
 }
 
 impl From<()> for Next {
