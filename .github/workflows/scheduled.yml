@@ -45,7 +45,7 @@ jobs:
       - run: |
           apt-get update -qq
           apt-get install -y -qq build-essential bzip2 ca-certificates curl git iproute2 python3-venv rsync
-      # Upgrade tests build the earlier releases.
+      # Upgrade tests build the previous release.
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0

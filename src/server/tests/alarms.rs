@@ -53,13 +53,14 @@ fn metric(program: &Program, name: &str) -> String {
 #[test]
 fn memory_alarm_holds_publishers_back_until_consumers_free_memory() {
     let program = Program::start(&["--set", "alarms.memory=256 MiB"], &[]);
-    // With the flag, the alarm is never reached.
+    // Without a limit in bytes, the queue's publisher would be blocked before the alarm.
     let url = format!("http://127.0.0.1:{}", program.port("http"));
-    let disabled = isthmus()
+    let created = isthmus()
         .env("ISTHMUS_URL", url)
-        .args(["behaviours", "disable", "transient-storage"])
+        .args(["policies", "create", "in-memory", "^q$"])
+        .args(["transient-messages=memory", "max-length-bytes=10000000000"])
         .output();
-    assert!(disabled.expect("it runs").status.success());
+    assert!(created.expect("it runs").status.success());
     assert_eq!(metric(&program, r#"isthmus_alarm{kind="memory"}"#), "0");
     assert_eq!(metric(&program, "isthmus_memory_limit_bytes "), "268435456.0");
     let mut consumer = Client::connect(program.port("amqp")).expect("connected");

@@ -1,14 +1,13 @@
 //! Converts queries with the legacy semantics to Flink's.
 //!
 //! Only the definition changes here. The checkpoint keeps its positions, and still says that its state
-//! is legacy: a worker converts that when the query next runs. Release 0.5 discards neither. It
-//! continues a query without state, and asks for a confirmation before it starts any other.
+//! is legacy: a worker converts that when the query next runs.
 
 mod differences;
 mod plain;
 mod tokens;
 
-use isthmus_model::{Table, Value};
+use isthmus_model::{SettingKey, Table, Value};
 
 use crate::conversion::Origin;
 use crate::{Action, Conversion, Notice};
@@ -41,7 +40,15 @@ pub(crate) fn convert(conversion: &mut Conversion) {
                      positions, open windows and unread input. Check its SQL with `isthmus queries \
                      preview`, and then resume it."
                 );
-                if conversion.origin == Origin::Stored {
+                if conversion.keeps_format_6 {
+                    // The reason alone pauses it in this release. Release 0.5 would not keep a paused
+                    // query's input, so it continues the query as it was.
+                    if stored.get(REVIEW).is_none() {
+                        set(&mut stored, REVIEW, Value::String(why.clone()));
+                        store(conversion, key, stored, Action::Pause, why);
+                    }
+                    continue;
+                } else if conversion.origin == Origin::Stored {
                     set(&mut query, "paused", Value::Bool(true));
                     set(&mut stored, REVIEW, Value::String(why.clone()));
                     (Action::Pause, why)
@@ -52,10 +59,14 @@ pub(crate) fn convert(conversion: &mut Conversion) {
             }
         };
         set(&mut stored, "value", Value::Map(query));
-        let name = key.component_and_name().map_or("", |(_, name)| name);
-        conversion.notify(Notice::new(action, "query", &key.vhost, name, detail));
-        conversion.set(key, stored);
+        store(conversion, key, stored, action, detail);
     }
+}
+
+fn store(conversion: &mut Conversion, key: SettingKey, stored: Table, action: Action, detail: String) {
+    let name = key.component_and_name().map_or("", |(_, name)| name);
+    conversion.notify(Notice::new(action, "query", &key.vhost, name, detail));
+    conversion.set(key, stored);
 }
 
 fn is_legacy(query: &Table, origin: Origin) -> bool {
@@ -78,7 +89,7 @@ fn set(table: &mut Table, field: &str, value: Value) {
 mod tests {
     use std::sync::Arc;
 
-    use isthmus_model::{SettingKey, json};
+    use isthmus_model::json;
     use serde_json::{Value as Json, json};
 
     use super::*;
@@ -122,6 +133,23 @@ mod tests {
         assert_eq!(stored["value"], json!({"sql": AVERAGE, "paused": true, "semantics": "flink"}));
         assert!(stored[REVIEW].as_str().is_some_and(|why| why.contains("the function AVG")));
         assert_eq!(actions, [Action::Pause]);
+    }
+
+    #[test]
+    fn a_leader_with_release_0_5_continues_a_paused_query_as_it_was() {
+        let key = SettingKey::parameter("/", "query", "q");
+        let value = json!({"sql": AVERAGE, "paused": false});
+        let mut stored = Arc::new(Table(vec![("value".to_owned(), json::value(value.clone()))]));
+        for notices in [1, 0] {
+            let mut conversion = Conversion::new(Origin::Stored, Vec::new());
+            conversion.keeps_format_6 = true;
+            conversion.add_setting(key.clone(), stored);
+            convert(&mut conversion);
+            stored = Arc::clone(conversion.setting(&key).expect("it stays"));
+            assert_eq!(json::object(&stored)["value"], value);
+            assert!(stored.get(REVIEW).is_some());
+            assert_eq!(conversion.notices().len(), notices);
+        }
     }
 
     #[test]

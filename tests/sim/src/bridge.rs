@@ -21,7 +21,7 @@ use crate::workload::{ClientContext, contents};
 const SOURCE: &str = "bridge source";
 const DESTINATION: &str = "bridge destination";
 
-/// Above the longest pause of a bridge that was refused, as it is while an old member is there.
+/// Above the longest pause of a bridge that was refused.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the bridge whenever `broker` leads.

@@ -64,7 +64,7 @@ impl PageFile {
     }
 
     /// Passes the plain form of the file to `out`, in pieces, for a [`super::PageReceiver`]. So the
-    /// receiver needs no key of this node, and may be an earlier release.
+    /// receiver needs no key of this node.
     ///
     /// # Errors
     /// Those of `out`, and of reading the file.

@@ -110,11 +110,14 @@ impl Stored {
     pub(crate) fn of(settings: &Settings, key: &Key) -> Option<Stored> {
         let table = settings.get(&key.parameter())?;
         let backup_ms = table.get(RESUMED_AFTER).and_then(Value::as_i64).map(i64::unsigned_abs);
+        let mut definition = Definition::read(&key.name, &json::json(table.get(VALUE)?)).ok()?;
+        let review = table.get(REVIEW).and_then(Value::as_str).map(str::to_owned);
+        definition.paused |= review.is_some();
         Some(Stored {
-            definition: Definition::read(&key.name, &json::json(table.get(VALUE)?)).ok()?,
+            definition,
             resumed_after: backup_ms.map(|backup_ms| RestorePause { backup_ms }),
             started_ms: table.get(STARTED).and_then(Value::as_i64).map_or(0, i64::unsigned_abs),
-            review: table.get(REVIEW).and_then(Value::as_str).map(str::to_owned),
+            review,
         })
     }
 
