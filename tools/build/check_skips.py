@@ -14,8 +14,6 @@ EXPECTED = [
     # `make soak` runs these.
     ("heavy.xml", "a long form only"),
     ("heavy.xml", "needs ISTHMUS_OLD_BIN*"),
-    ("aws-sdks.xml", "needs ISTHMUS_OLD_BIN*"),
-    ("bridges.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "waits for 30 s"),
     # The run against RabbitMQ leaves out what it does differently.
     ("peers.xml", "RabbitMQ *"),

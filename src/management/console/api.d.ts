@@ -53,6 +53,7 @@ export type LossyKind =
   | 'unsigned'
   | 'id'
 export type ConsumerActivity = 'up' | 'single_active' | 'waiting'
+export type ConversionAction = 'pause' | 'convert' | 'review'
 export type DataStreamConsumerKind = 'connected' | 'delivery_stream' | 'fan_out' | 'polling' | 'stored_offset'
 export type DeliveryLimit = 'unlimited' | number
 /** What a delivery stream is doing. */
@@ -139,7 +140,7 @@ export type OldClientRole = ('consumer' | 'producer') | 'publisher'
 export type NodeClusterRole = 'leader' | 'standby' | 'replica' | 'joining'
 export type PermissionRule = 'none' | 'permission' | 'topic_permission'
 /** How SQL is evaluated. */
-export type QuerySemantics = 'legacy' | 'flink'
+export type QuerySemantics = 'flink'
 /** A list, or one string separated by commas. */
 export type TagList = string[] | string
 export type QueryConnector = 'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'
@@ -731,7 +732,7 @@ export interface ClockReport {
 }
 export interface NodeClock {
   name: string
-  /** Null if the node is unreachable or runs an earlier release. */
+  /** Null if the node is unreachable. */
   offset_ms: number | null
 }
 export interface ClusterName {
@@ -982,8 +983,6 @@ export interface DatabaseStatus {
   lost_redrive_from: number | null
   /** The beginning of a replay that a rollback has undone. A replay from there clears it. */
   lost_replay_from: number | null
-  /** How records become rows: `standard` or `legacy`. */
-  mapping: string
   /** The most records that rollbacks have lost and that were not reloaded. */
   missing_records: number
   /** When the broker last found no positions in the offsets table. A replay clears it. */
@@ -992,12 +991,8 @@ export interface DatabaseStatus {
   positions_outdated_at: number | null
   /** The records that were reloaded then. */
   reloaded_records: number
-  /** An identity column for which an inherited legacy mapping ignores the records' values. */
-  replaced_identity: string | null
   /** When it last found a new table with the old positions. A replay clears it. */
   table_replaced_at: number | null
-  /** The server's time zone, if it is not UTC and an inherited legacy mapping reads times in it. */
-  time_zone: string | null
   /** Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows. */
   upserts: boolean
 }
@@ -1012,8 +1007,8 @@ export interface DeclareExchange {
   /** Delete it when its last binding is removed. */
   auto_delete?: boolean
   /**
-   * It survives a restart. With the flag rabbitmq-semantics, the default for a new exchange is
-   * false. Otherwise it is true.
+   * It survives a restart. If omitted, an existing exchange stays as it is, and a new one is
+   * not durable.
    */
   durable?: boolean | null
   /** It accepts messages from other exchanges only. */
@@ -1029,8 +1024,8 @@ export interface DeclareQueue {
   /** Delete it when its last consumer leaves. */
   auto_delete?: boolean
   /**
-   * It survives a restart. With the flag rabbitmq-semantics, the default for a new classic queue
-   * without SQS settings is false. Otherwise it is true.
+   * It survives a restart. If omitted, an existing queue stays as it is, a new classic queue
+   * without SQS settings is not durable, and any other queue is.
    */
   durable?: boolean | null
   /** SQS tags. */
@@ -1138,6 +1133,8 @@ export interface DeliveryStreamStatus {
   name: string
   /** The age of the oldest of them. */
   oldest_seconds: number | null
+  /** Why an upgrade or an import has paused it. */
+  pause_reason: string | null
   receive_rate: number
   /** How long the source keeps records. Undelivered direct puts do not expire. */
   retention_seconds: number | null
@@ -1677,15 +1674,22 @@ export interface IamUser {
   tags?: Record<string, string>
   vhost: string | null
 }
-/** What an import would do, and how the broker differs from the document. */
+/** What an import does with an object of an earlier release. */
 export interface ImportConversion {
-  action: 'pause' | 'convert' | 'review'
+  action: ConversionAction
+  /** What changes and why, and what to do about it. */
   detail: string
+  /** Its kind and name, such as `policy 'retries' in vhost '/'`. */
   object: string
 }
+/** What an import would do, and how the broker differs from the document. */
 export interface ImportPreview {
-  differences: Difference[]
+  /**
+   * The objects of an earlier release's document that it would convert, or that have another
+   * effect now.
+   */
   conversions: ImportConversion[]
+  differences: Difference[]
   effects: PolicyEffects
   /** What the import would skip. The broker can refuse more, for example at a limit. */
   left_out: LeftOut[]
@@ -2277,8 +2281,8 @@ export interface NodeDetails {
   disk_free_limit: number
   disk_total?: number | null
   enabled_plugins: string[]
-  /** Null until the node has read its status; absent in releases without encryption. */
-  encryption?: EncryptionSummary | null
+  /** Null until the node has read its status, and if it does not respond. */
+  encryption: EncryptionSummary | null
   /** Always `0.0.0`. */
   erlang_full_version: string
   /** Always `0.0.0`. */
@@ -2607,7 +2611,7 @@ export interface PutQuery {
   owner?: string | null
   /** Do not run it. */
   paused?: boolean | null
-  /** For a new query, by default `flink` if the behaviour flag `sql-semantics` is enabled. */
+  /** Can only be `flink`, which is the default. */
   semantics?: QuerySemantics | null
   /** CREATE TABLE and INSERT INTO statements; at most 64 KiB. */
   sql: string
@@ -2739,7 +2743,7 @@ export interface QueryPreviewRow {
 }
 /** SQL to check or preview. */
 export interface QuerySql {
-  /** By default those of a new query. */
+  /** Can only be `flink`, which is the default. */
   semantics?: QuerySemantics | null
   /** The statements of a query, which may end in a SELECT. */
   sql: string
@@ -2756,7 +2760,7 @@ export interface QueryStall {
 }
 export interface QueryStatus {
   counts: QueryCounts
-  /** Why it has failed, or why there is no worker. */
+  /** Why it has failed, why there is no worker, or why an upgrade has paused it. */
   error: QueryProblem | null
   /** Empty until an imported query has started. */
   inputs: QueryInputStatus[]

@@ -63,7 +63,13 @@ pub(crate) fn convert(conversion: &mut Conversion) {
     }
 }
 
-fn store(conversion: &mut Conversion, key: SettingKey, stored: Table, action: Action, detail: String) {
+fn store(
+    conversion: &mut Conversion,
+    key: SettingKey,
+    stored: Table,
+    action: Action,
+    detail: String,
+) {
     let name = key.component_and_name().map_or("", |(_, name)| name);
     conversion.notify(Notice::new(action, "query", &key.vhost, name, detail));
     conversion.set(key, stored);
