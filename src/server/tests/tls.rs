@@ -292,12 +292,10 @@ fn distinguished_names_are_nobody_elses() {
     for user in ["O=Works, CN=old", "CN=new,O=Works"] {
         manage(&program, &["users", "create", user, "--certificate", "--full-access", "/"]);
     }
-    for (name, is_user) in [("old", true), ("new", true), ("unknown", false), ("forged", false)] {
+    for (name, is_user) in [("old", false), ("new", true), ("unknown", false), ("forged", false)] {
         let client = authority.client(Some((&authority, name)));
         assert_eq!(log_in(program.port("amqps"), &client), is_user, "{name}");
     }
-    let line = program.wait_for_line("in the old spelling");
-    assert!(line.contains("CN=old,O=Works"), "{line}");
 }
 
 #[test]

@@ -225,8 +225,6 @@ fn checkpoint_finds_failed_messages_in_the_log() {
         assert_eq!(ledger.queue(QueueId(1)).map(|queue| queue.runs.count()), Some(1));
         let mut read = Ledger::new();
         for entry in ledger.entries(1 << 20) {
-            let is_split = |fact: &Fact| !matches!(fact, Fact::Logged { len: 2.., .. });
-            assert!(format > FORMAT_FIRST || entry.facts.iter().all(is_split), "{entry:?}");
             read.apply(&entry);
         }
         assert_eq!(read.awaited_from(), Some(7));

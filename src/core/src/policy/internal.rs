@@ -109,7 +109,7 @@ mod tests {
     /// A policy and an operator policy with this pattern, in a mesh with one buffer.
     fn policies(pattern: &str) -> Policies {
         let (mut policies, mut policy) = (Policies::default(), table(&[("pattern", pattern)]));
-        policy.0.push(("definition".into(), Value::Map(table(&[("max-age", "1s")]))));
+        policy.0.push(("definition".into(), Value::Map(table(&[("overflow", "reject-publish")]))));
         for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
             policies.set(&SettingKey::of_vhost(kind, "/", "p"), Some(&Arc::new(policy.clone())));
         }

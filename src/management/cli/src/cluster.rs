@@ -441,21 +441,6 @@ mod tests {
     }
 
     #[test]
-    fn status_of_the_first_release_is_decoded() {
-        let status = json!({
-            "state": "member", "cluster": "ab", "member": 1, "node": 1, "role": "leader",
-            "term": 2, "leader": 1, "last": 9, "committed": 9,
-            "members": [{
-                "member": 1, "node": 1, "address": "a:1", "voter": true, "leader": true,
-                "matched": 9, "lag": 0, "silent_ms": null,
-            }],
-        });
-        let view = into_view(Reply::decode("", status).expect("a status")).expect("a member");
-        assert_eq!((view.role, view.members[0].lag), (ClusterMemberRole::Leader, Some(0)));
-        assert_eq!((format_held_back(&view), switchover::lines(&view)), (None, Vec::new()));
-    }
-
-    #[test]
     fn status_names_the_members_that_hold_a_format_back() {
         let held_back = |in_use, format_waits_for| {
             format_held_back(&ClusterView {

@@ -186,7 +186,7 @@ fn a_policy_overrides_the_cache_of_a_queue() {
             rig.drain("q").len()
         })
     };
-    assert_eq!(arrivals(&[], "a"), [1, 0], "without the setting, it caches");
+    assert_eq!(arrivals(&[], "a"), [1, 1], "without cache arguments, it compares with the queue");
     assert_eq!(arrivals(&[(ENABLED, Value::Bool(true))], "b"), [1, 1]);
     assert_eq!(arrivals(&[(ENABLED, Value::Bool(false))], "c"), [2, 2]);
     assert_eq!(arrivals(&[("x-cache-ttl", Value::Int(5))], "d"), [1, 1]);

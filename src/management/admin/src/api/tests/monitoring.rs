@@ -154,7 +154,7 @@ async fn lists_of_connections_have_the_fields_of_a_single_one() {
     let world = World::start();
     let _client = world.connect("anna").await;
     let listed = world.get("connections").await.json[0].clone();
-    let name = listed["name"].as_str().unwrap().replace('-', "%23");
+    let name = listed["name"].as_str().unwrap();
     let one = world.get(&format!("connections/{name}")).await.json;
     let fields = |row: &Value| row.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(fields(&listed), fields(&one));
