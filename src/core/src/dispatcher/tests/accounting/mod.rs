@@ -237,7 +237,7 @@ fn run(seed: u64) -> BTreeSet<String> {
 
 #[test]
 fn every_stored_message_is_accounted_for() {
-    let seeds = seeds(cases(150).into());
+    let seeds = seeds(cases(300).into());
     let is_single = seeds.end - seeds.start == 1;
     let exits: BTreeSet<String> = seeds.flat_map(run).collect();
     let mut expected = Vec::from(
