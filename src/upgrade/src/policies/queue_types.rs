@@ -109,22 +109,16 @@ pub(super) fn convert(conversion: &mut Conversion, kind: SettingKind) {
     }
 }
 
-/// The policy that is tried next for a queue type.
-struct Next {
-    name: Arc<str>,
-    priority: i64,
-    table: Arc<Table>,
-}
-
 fn copy_for(conversion: &mut Conversion, policies: &[Stored], queue_type: QueueType) {
     let type_name = queue_type.name();
-    let mut next: Option<Next> = None;
+    // The policy that is tried next for this type, and the next one in rank, which may skip it.
+    let (mut next, mut following) = (None::<Arc<Table>>, None::<&Stored>);
     for stored in policies.iter().rev().filter(|it| queue_type.is_named_by(&it.policy)) {
         let priority = stored.policy.priority();
+        let rival = following.replace(stored).filter(|it| it.policy.priority() == priority);
         let Some(unsupported) = stored.policy.unsupported_by(queue_type == QueueType::Quorum)
         else {
-            let (name, table) = (Arc::clone(&stored.key.name), Arc::clone(&stored.table));
-            next = Some(Next { name, priority, table });
+            next = Some(Arc::clone(&stored.table));
             continue;
         };
         let keys = queue_type.keys_of(stored);
@@ -135,11 +129,10 @@ fn copy_for(conversion: &mut Conversion, policies: &[Stored], queue_type: QueueT
         };
         let pattern = stored.table.get("pattern").and_then(Value::as_str).unwrap_or_default();
         let table = queue_type.policy(pattern, priority, keys);
-        if next.as_ref().is_some_and(|next| is_same(&next.table, &table)) {
+        if next.as_ref().is_some_and(|next| is_same(next, &table)) {
             continue;
         }
-        let rival = next.as_ref().filter(|next| next.priority == priority).map(|next| &*next.name);
-        let key = key_of_copy(conversion, &stored.key, type_name, rival);
+        let key = key_of_copy(conversion, &stored.key, type_name, rival.map(|it| &*it.key.name));
         let detail = format!(
             "It now skips {type_name} queues, which do not support '{unsupported}'. The copy '{}' \
              {purpose}. Add the copy wherever you maintain your definitions, and change or delete \
@@ -147,7 +140,7 @@ fn copy_for(conversion: &mut Conversion, policies: &[Stored], queue_type: QueueT
             key.name
         );
         conversion.notify(notice(Action::Convert, &stored.key, detail));
-        next = Some(Next { name: Arc::clone(&key.name), priority, table: Arc::new(table.clone()) });
+        next = Some(Arc::new(table.clone()));
         conversion.set(key, table);
     }
 }
