@@ -7,7 +7,7 @@ import pytest
 
 from archive import unpacked
 from helpers import eventually
-from releases import release_binary
+from releases import release_binary, release_worker
 from versions import assert_kept
 
 pytestmark = pytest.mark.soak_only
@@ -24,6 +24,8 @@ def test_a_node_cannot_join_a_cluster_that_is_still_in_format_5(tmp_path):
     with unpacked("format-5-cluster", tmp_path) as deployment:
         cluster, (*peers, upgraded) = deployment.cluster, deployment.nodes
         before = stored_by(upgraded)
+        for node in deployment.nodes:
+            node.settings["sql.program"] = release_worker()
         for node in peers:
             node.program = release_binary()
         cluster.start_nodes(*(node.number for node in peers))

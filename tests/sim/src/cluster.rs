@@ -495,6 +495,8 @@ impl<'a> Cluster<'a> {
                 // As whoever upgrades a cluster does: who restarts all members at once may lose what
                 // only a disk that has lost its tail had.
                 self.wait_until_replicated(TIMEOUT).await?;
+                // An upgraded leader gets the time to switch formats too early.
+                self.run_until(Instant::now() + Duration::from_millis(300)).await?;
                 self.end(node, false, Duration::ZERO);
                 self.start(node).await?;
             }

@@ -309,7 +309,7 @@ fn entries_out_of_order_are_noticed() {
 fn formats_that_begin_too_early_are_noticed() {
     in_own_process("formats_that_begin_too_early_are_noticed", &[], || {
         isthmus_core::planted::forget_the_absent(true);
-        must_notice("a format that a member does not read", 30, plan(Faults::Crashes), &untouched);
+        must_notice("a format that a member does not read", 0, plan(Faults::Crashes), &untouched);
     });
 }
 
