@@ -141,7 +141,7 @@ def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> N
 
 
 def test_an_imported_legacy_query_waits_for_a_review_once(sql: Client) -> None:
-    name = sql.create_stream("imported")
+    name = sql.create_stream("reviewed")
     value = {"sql": count_per_second(topic(name), stream(name)), "owner": "guest", "paused": False}
     export = {"parameters": [{"vhost": "/", "component": "query", "name": name, "value": value}]}
     sql.api("POST", "definitions", export)

@@ -181,6 +181,7 @@ def test_new_data_starts_with_an_expired_ca_and_has_nothing_to_upgrade(tmp_path,
 
 
 @pytest.mark.soak
+@pytest.mark.heavy
 def test_the_previous_release_opens_data_whose_upgrade_was_refused(old, expired_ca):
     permit(old, "anna")
     old.stop()
@@ -189,6 +190,7 @@ def test_the_previous_release_opens_data_whose_upgrade_was_refused(old, expired_
 
 
 @pytest.mark.soak
+@pytest.mark.heavy
 def test_routes_and_users_to_review(old):
     permit(old, "O=Works,%20CN=device-7")
     permit(old, "sensor", configure="^own", write=r"^(own|amq\.topic$)", read="^own")

@@ -110,7 +110,7 @@ def test_delayed_and_prepared_messages_survive_a_crash_on_their_way(own_isthmus)
 
 
 def test_deduplication_keys_are_stored_with_their_messages(own_isthmus):
-    arguments = {"x-queue-type": "quorum", "x-message-deduplication": True}
+    arguments = {"x-queue-type": "quorum", "x-message-deduplication": True, "x-cache-size": 128}
     for body in (b"first", b"repeated"):
         with connect(own_isthmus) as connection:
             channel = connection.channel()

@@ -158,7 +158,7 @@ def test_command_line_and_metrics(
         )
 
     queue = Queue(sqs)
-    topics("declare", name)
+    topics("create", name)
     made = topics("subscribe", name, "sqs", queue.name, "-a", 'FilterPolicy={"n":[5]}')
     assert name in topics()
     assert made in topics("subscriptions", name)

@@ -13,8 +13,9 @@ use crate::Error;
 /// The component of the parameters that define queries.
 pub const COMPONENT: &str = "query";
 
-/// The field with the reason why an upgrade has paused a query, until somebody resumes it. It is
-/// stored beside the value, in which release 0.5 accepts no unknown field.
+/// The field with the reason why an upgrade has paused a query, until somebody resumes it. It
+/// pauses the query by itself. It is stored beside the value, in which release 0.5 accepts no unknown
+/// field.
 pub const REVIEW: &str = "review";
 
 /// The longest SQL text, in bytes.
@@ -97,7 +98,10 @@ pub fn import(
 ) -> Result<Option<Table>, Error> {
     let asked = value.as_object_mut().and_then(|fields| fields.remove(REVIEW));
     let mut query = Query::read(name, &value)?;
-    let old = before.and_then(|table| Query::read(name, &parameter::value_of(table)).ok());
+    let old = before.and_then(|table| {
+        let old = Query::read(name, &parameter::value_of(table)).ok()?;
+        Some(Query { paused: old.paused || table.get(REVIEW).is_some(), ..old })
+    });
     let review = match before.filter(|_| old.as_ref().is_some_and(|old| old.sql == query.sql)) {
         Some(table) => table.get(REVIEW).and_then(Field::as_str),
         None => asked.as_ref().and_then(Value::as_str),
@@ -143,6 +147,10 @@ mod tests {
         for (value, before) in [(&old, &waiting), (&new, &waiting), (&old, &resumed)] {
             assert_eq!(imported(value, Some(before)), None);
         }
+        // While release 0.5 can lead, the reason alone pauses it.
+        let mut marked = parameter::table(new.clone());
+        marked.0.push((REVIEW.to_owned(), Field::String("why".to_owned())));
+        assert_eq!(imported(&old, Some(&marked)), None);
         let edited = imported(&json!({"sql": "b"}), Some(&waiting)).expect("changed");
         assert!(edited.get(REVIEW).is_none() && parameter::value_of(&edited)["paused"] == false);
     }
