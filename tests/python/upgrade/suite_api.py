@@ -19,6 +19,7 @@ pytestmark = pytest.mark.soak_only
 ROUTES = "docs/reference/api-routes.md"
 # The changelog lists these.
 REMOVED = ("/behaviours",)
+REMOVED_FIELDS = re.compile(r"\.parts\.behaviours|\.database\.(mapping|time_zone|replaced_identity)")
 # The objects of the archive that a route's `{name}` stands for, by the route's first word.
 NAMES = {
     "bridges": "bridges-log",
@@ -81,7 +82,8 @@ def fields(site):
         is_comparable = family not in ("trace", "openapi.json", "logs", "findings", "diagnostics")
         if method == "GET" and "{" not in path and is_comparable:
             status, answer = site.ask("GET", f"/api{path}")
-            found[route] = {"status": status, "fields": shape(answer)}
+            kept = {it: True for it in shape(answer) if not REMOVED_FIELDS.search(it)}
+            found[route] = {"status": status, "fields": kept}
     return found
 
 

@@ -164,7 +164,7 @@ def test_command_line_and_metrics(
     assert made in topics("subscriptions", name)
     assert 'no rule for "n"' in topics("test", name, "-a", "n=6")
     assert json.loads(topics("test", name, "-a", "n=5", "--json"))[0]["matches"]
-    topics("change", name, made, "-a", "FilterPolicy=")
+    topics("update-subscription", name, made, "-a", "FilterPolicy=")
     before = published()
     Topic(sns, name).publish("a")
     assert queue.messages() == ["a"]
