@@ -107,9 +107,9 @@ def test_a_new_tag_ends_a_long_poll(broker: Broker, sqs: Any, queue: str, name: 
 
 
 def test_tags_of_users_and_roles(broker: Broker, sqs: Any, queue: str, name: str) -> None:
-    def set_tags(kind: str, *tags: str) -> None:
+    def update(kind: str, *options: str) -> None:
         url = f"http://127.0.0.1:{broker.ports['http']}"
-        subprocess.run([binary(), "iam", "--url", url, f"set-{kind}-tags", name, *tags], check=True,
+        subprocess.run([binary(), "iam", "--url", url, f"{kind}s", "update", name, *options], check=True,
                        capture_output=True, timeout=60)
 
     user = make_user(broker, name)
@@ -117,14 +117,14 @@ def test_tags_of_users_and_roles(broker: Broker, sqs: Any, queue: str, name: str
     restrict(broker, name, own_team, allow("sts:AssumeRole"))
     make_role(broker, name, trusting(FIRST), own_team)
     role = user.assume(name)
-    set_tags("user", "team=blue")
-    set_tags("role", "team=red")
+    update("user", "--tag", "team=blue")
+    update("role", "--tag", "team=red")
     for team, expected in ("blue", ["ok", "AccessDenied"]), ("red", ["AccessDenied", "ok"]):
         sqs.tag_queue(QueueUrl=queue, Tags={"Team": team})
         assert [sends(user, queue), sends(role, queue)] == expected
     exported = api(broker, "GET", "definitions")[1]
     [entry] = [each for each in exported["iam_roles"] if each["name"] == name]
-    set_tags("role")
+    update("role", "--untag", "team")
     assert sends(role, queue) == "AccessDenied"
     api(broker, "POST", "definitions", {"iam_roles": [entry]})
     assert sends(role, queue) == "ok"
