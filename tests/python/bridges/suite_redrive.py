@@ -44,11 +44,6 @@ def to_unbound_key(name):
     }
 
 
-def add_user(site, user, tags):
-    site.api("PUT", f"users/{user}", {"password": user, "tags": tags})
-    site.api("PUT", f"permissions/%2F/{user}", dict.fromkeys(("configure", "write", "read"), ".*"))
-
-
 @pytest.mark.parametrize("source", ["queue", "exchange", "stream", "remote"])
 def test_a_redriven_message_is_changed_once(near, far, name, source):
     site = far if source == "remote" else near
@@ -215,41 +210,29 @@ def store_as_0_4(site, name, exchange, key, **headers):
     site.fill(dead(name), [b"old"], headers=headers)
 
 
-def test_a_dead_letter_of_0_4_passes_loop_detection(near, name):
-    near.bind(f"{name}.to", "amq.direct", f"{name}.{name}")
-    near.bridge(name, src_exchange="amq.topic", src_exchange_key=name, **to_unbound_key(name))
-    near.wait_open(name)
-    near.publish(name, [b"new"], "amq.topic")
-    path = near.take(f"{name}.to", 1)[0].headers[PATH]
-    # The forged exchange has no effect.
-    store_as_0_4(near, name, "amq.fanout", f"{name}.{name}", **{PATH: path})
-    assert redrive(near, name)["done"] == 1
-    [got] = near.take(f"{name}.to", 1)
-    assert (got.body, got.method.exchange, got.headers[PATH]) == (b"old", "amq.direct", path)
+def move(site, name, to):
+    site.api("POST", f"queues/%2F/{dead(name)}/messages/act", {"do": "move", "to": to, "all": True})
 
 
 def test_headers_cannot_choose_a_key_outside_of_the_definition(near, name):
     near.bind(f"{name}.to", "amq.direct", f"secret.{name}")
     near.bridge(name, src_queue=name, **to_unbound_key(name))
+    near.wait_open(name)
     store_as_0_4(near, name, "amq.direct", f"secret.{name}")
-    assert redrive(near, name)["done"] == 1
+    move(near, name, name)
     near.wait(name, rejected=1, forwarded=0)
     [letter] = near.take(dead(name), 1)
-    assert "without its source address" in letter.headers["x-isthmus-error"]
+    assert "source address was not recorded" in letter.headers["x-isthmus-error"]
     assert letter.headers["x-isthmus-routing-key"] == f"secret.{name}"
 
 
-def test_only_a_policymaker_sends_a_dead_letter_of_0_4_through_a_bridge(near, far, sqs, name):
+def test_a_dead_letter_of_0_4_stays_at_a_redrive_and_can_be_moved(near, sqs, name):
     url = sqs.create_queue(QueueName=name)["QueueUrl"]
-    far.declare(f"{name}.from")
-    destination = {"dest_protocol": "sqs", "dest_uri": url, **KEY}
-    near.bridge(name, src_uri=far.uri(), src_queue=f"{name}.from", **destination)
+    near.bridge(name, src_queue=name, dest_protocol="sqs", dest_uri=url, **KEY)
+    near.wait_open(name)
     store_as_0_4(near, name, "", name)
-    add_user(near, name, "management")
-    job = redrive(near, name, user=name)
-    assert (job["done"], "policymaker" in job["left"][0]["reason"]) == (0, True)
-    add_user(near, name, "policymaker")
-    assert redrive(near, name, user=name)["done"] == 1
+    assert (redrive(near, name)["done"], near.count(dead(name))) == (0, 1)
+    move(near, name, name)
     [message] = receive(sqs, url, 1)
     assert message["Body"] == "old"
     assert "x-isthmus-error" not in message.get("MessageAttributes", {})
