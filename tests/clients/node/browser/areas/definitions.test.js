@@ -34,7 +34,7 @@ test('a file from PowerShell is previewed and imported, and what was skipped is 
 test('the audit log is filtered, and restores a deleted exchange', async () => {
   await s.api('PUT', 'exchanges/%2F/events', { type: 'topic', durable: true })
   await s.api('DELETE', 'exchanges/%2F/events')
-  await open(s.page, 'activity')
+  await open(s.page, 'audit-log')
   const rows = s.page.locator('tbody tr')
   await s.page.getByLabel('Filter changes').fill('EVENTS')
   await rows.filter({ hasText: 'grüße' }).waitFor({ state: 'detached' })
