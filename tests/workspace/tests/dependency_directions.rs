@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cargo_metadata::camino::Utf8Path;
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
 /// Each crate, and which of the others its code may use. The server puts everything together.
@@ -222,6 +223,34 @@ fn crates_use_only_allowed_dependencies() {
             if is_ours && is_in_the_build && !allowed.contains(&dependency.name.as_str()) {
                 violations.push(format!("{name} must not use {}", dependency.name));
             }
+        }
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+/// The top folders, in the order of the code map.
+fn layers(root: &Utf8Path) -> Vec<String> {
+    let page = std::fs::read_to_string(root.join("docs/ARCHITECTURE.md")).expect("it is readable");
+    let (_, section) = page.split_once("## Code map").expect("there is a code map");
+    let map = section.split("```").nth(1).expect("the map is a code block");
+    let first_words = map.lines().filter_map(|line| line.split(' ').next());
+    first_words.filter(|word| word.ends_with('/')).map(str::to_owned).collect()
+}
+
+#[test]
+fn folders_use_only_those_above_them_in_the_code_map() {
+    let metadata = MetadataCommand::new().no_deps().exec().expect("cargo metadata answers");
+    let (root, layers) = (&metadata.workspace_root, layers(&metadata.workspace_root));
+    let layer_of = |path: &Utf8Path| {
+        let layer = layers.iter().position(|folder| path.starts_with(root.join(folder)));
+        layer.unwrap_or_else(|| panic!("the code map has no folder for {path}"))
+    };
+    let mut violations = Vec::new();
+    for package in &metadata.packages {
+        let own = layer_of(&package.manifest_path);
+        let built = package.dependencies.iter().filter(|it| it.kind != DependencyKind::Development);
+        for path in built.filter_map(|it| it.path.as_deref()).filter(|it| layer_of(it) > own) {
+            violations.push(format!("{} in {} must not use {path}", package.name, layers[own]));
         }
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
