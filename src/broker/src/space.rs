@@ -145,16 +145,15 @@ impl Space {
         let (mut refused_index, mut window_bytes, mut log_space_bytes) = (None, None, None);
         if let Some((reserve, available)) = self.reserve.as_ref().zip(available) {
             let options = reserve.options();
-            let allowance = Allowance {
-                soft_bytes: available.saturating_sub(floor(options, is_needed)),
-                hard_bytes: available.saturating_sub(floor(options, true)),
-            };
+            let soft_bytes = available.saturating_sub(floor(options, is_needed));
+            let floor_bytes = floor(options, true);
+            let allowance = Allowance { soft_bytes, floor_bytes, reserve: Arc::clone(reserve) };
             refused_index = member.and_then(|member| member.allow_entries(allowance));
             status.is_full = available <= floor(options, false) || refused_index.is_some();
             // What is in flight must be stored before any purge. Entries get half of the reserve.
-            let is_nearly_full = allowance.soft_bytes < NEARLY_FULL_BYTES;
+            let is_nearly_full = soft_bytes < NEARLY_FULL_BYTES;
             window_bytes = Some(options.bytes / 8).filter(|bytes| is_nearly_full && *bytes > 0);
-            log_space_bytes = is_nearly_full.then_some(allowance.hard_bytes);
+            log_space_bytes = is_nearly_full.then_some(available.saturating_sub(floor_bytes));
             status.reserve_bytes = reserve.held_bytes();
         }
         self.pressure.set_window(cluster.window_bytes);

@@ -26,7 +26,7 @@ pub(crate) use paced::{PacedWriter, pace_deletion};
 pub use pooled::PooledStorage;
 pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};
-pub use reserve::{Reserve, ReserveLoan, ReserveOptions, ReservedStorage};
+pub use reserve::{Reserve, ReserveLoan, ReserveOptions, ReservedStorage, SpacePromise};
 pub use sim::{CountedOp, Fault, OpKind, Rng, SECTOR_BYTES, SimStorage, SyncSite};
 pub use staged::StagedDirectory;
 

@@ -132,13 +132,18 @@ struct Run {
 impl Run {
     fn begin(consensus: &dyn Consensus, directory: Directory) -> Self {
         let (input, appends) = mpsc::unbounded_channel();
-        let admitted =
-            stream::unfold((appends, directory), |(mut appends, directory)| async move {
-                let (append, bytes) = appends.recv().await?;
-                let append = directory.health().space.admit(append, bytes).await?;
-                Some((append, (appends, directory)))
-            });
-        Self { input, answers: consensus.append(admitted.boxed()) }
+        let (promised, mut promises) = mpsc::unbounded_channel();
+        let state = (appends, directory, promised);
+        let admitted = stream::unfold(state, |(mut appends, directory, promised)| async move {
+            let (append, bytes) = appends.recv().await?;
+            let (append, promise) = directory.health().space.admit(append, bytes).await?;
+            drop(promised.send(promise));
+            Some((append, (appends, directory, promised)))
+        });
+        // Each append is answered in order, after it is stored.
+        let answers =
+            consensus.append(admitted.boxed()).inspect(move |_| drop(promises.try_recv()));
+        Self { input, answers: answers.boxed() }
     }
 }
 

@@ -1,10 +1,13 @@
 //! Keeps a follower from filling its disk with log entries.
 //!
 //! It counts what arrives between two measurements, so it does not depend on how soon the leader
-//! hears of an alarm. Heartbeats and votes always pass.
+//! hears of an alarm. Entries that wait for the disk are in no measurement, so they hold a promise of
+//! their space. Heartbeats and votes always pass.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_storage::fs::{Reserve, SpacePromise};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -19,19 +22,24 @@ const POLL: Duration = Duration::from_millis(20);
 const REFUSAL_EXPIRY: Duration = Duration::from_secs(10);
 
 /// How many more bytes of entries a follower accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Allowance {
     /// An append is accepted while any of this is left,
     pub soft_bytes: u64,
-    /// and only if it fits into this.
-    pub hard_bytes: u64,
+    /// and only if it leaves this much available.
+    pub floor_bytes: u64,
+    /// The reserve of the follower's disk.
+    pub reserve: Arc<Reserve>,
 }
 
 impl Allowance {
-    fn covers(self, bytes: u64) -> bool {
-        self.soft_bytes > 0 && self.hard_bytes >= bytes
+    fn promise(&self, bytes: u64) -> Option<SpacePromise> {
+        (self.soft_bytes > 0).then(|| self.reserve.promise(bytes, self.floor_bytes))?
     }
 }
+
+/// An append with the space for it, which must be kept until the append is answered.
+pub(super) type Admitted = (Append, Option<SpacePromise>);
 
 #[derive(Clone, Copy, Debug)]
 struct Refused {
@@ -55,8 +63,9 @@ pub(crate) struct SpaceGate(Mutex<State>);
 impl SpaceGate {
     pub(crate) fn allow(&self, allowance: Allowance) {
         let mut state = self.0.lock();
+        let fits = |bytes| allowance.promise(bytes).is_some();
+        state.refused.take_if(|it| fits(it.bytes) || it.at.elapsed() > REFUSAL_EXPIRY);
         state.allowance = Some(allowance);
-        state.refused.take_if(|it| allowance.covers(it.bytes) || it.at.elapsed() > REFUSAL_EXPIRY);
     }
 
     /// The entry that this node has no space for.
@@ -65,9 +74,15 @@ impl SpaceGate {
     }
 
     /// Waits until there is space for `append`, which has `bytes`; `None` if there is none in time.
-    pub(super) async fn admit(&self, append: Append, bytes: u64) -> Option<Append> {
+    pub(super) async fn admit(&self, append: Append, bytes: u64) -> Option<Admitted> {
+        if append.entries.is_empty() || self.0.lock().allowance.is_none() {
+            return Some((append, None));
+        }
         let mut waited = Duration::ZERO;
-        while !append.entries.is_empty() && !self.take(bytes) {
+        loop {
+            if let Some(promise) = self.take(bytes) {
+                return Some((append, Some(promise)));
+            }
             if waited >= HOLD {
                 let index = append.prev_log_id.as_ref().map_or(0, |id| id_to_log(id).index) + 1;
                 self.0.lock().refused = Some(Refused { index, bytes, at: Instant::now() });
@@ -76,19 +91,15 @@ impl SpaceGate {
             sleep(POLL).await;
             waited += POLL;
         }
-        Some(append)
     }
 
-    fn take(&self, bytes: u64) -> bool {
+    fn take(&self, bytes: u64) -> Option<SpacePromise> {
         let mut state = self.0.lock();
-        let Some(allowance) = &mut state.allowance else { return true };
-        if !allowance.covers(bytes) {
-            return false;
-        }
+        let allowance = state.allowance.as_mut()?;
+        let promise = allowance.promise(bytes)?;
         // Messages are stored twice for a while: in the log and in pages.
         allowance.soft_bytes = allowance.soft_bytes.saturating_sub(2 * bytes);
-        allowance.hard_bytes -= bytes;
         state.refused = None;
-        true
+        Some(promise)
     }
 }

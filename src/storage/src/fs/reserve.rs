@@ -40,6 +40,29 @@ pub struct Reserve {
     /// Files of an earlier process may be sparse copies, which hold no space.
     is_inherited: AtomicBool,
     loans: AtomicUsize,
+    promises: Mutex<Promises>,
+}
+
+#[derive(Debug)]
+struct Promises {
+    /// The last measurement of the available bytes, less what has been written since.
+    available_bytes: u64,
+    promised_bytes: u64,
+}
+
+/// Keeps page files and spare segments from the space for a write, until it is dropped.
+#[derive(Debug)]
+pub struct SpacePromise {
+    reserve: Arc<Reserve>,
+    bytes: u64,
+}
+
+impl Drop for SpacePromise {
+    fn drop(&mut self) {
+        let mut promises = self.reserve.promises.lock();
+        promises.promised_bytes -= self.bytes;
+        promises.available_bytes = promises.available_bytes.saturating_sub(self.bytes);
+    }
 }
 
 /// Lets page files use three quarters of the reserve until it is dropped.
@@ -79,7 +102,20 @@ impl Reserve {
 
     /// The free space plus what is left of the reserve. It asks the file system.
     pub fn available_bytes(&self) -> u64 {
-        self.free().saturating_add(self.held_bytes())
+        let bytes = self.free().saturating_add(self.held_bytes());
+        self.promises.lock().available_bytes = bytes;
+        bytes
+    }
+
+    /// Sets `bytes` aside for a write that is queued; `None` if less than `floor` would be left. It
+    /// does not ask the file system.
+    pub fn promise(self: &Arc<Self>, bytes: u64, floor: u64) -> Option<SpacePromise> {
+        let mut promises = self.promises.lock();
+        let promised_bytes = promises.promised_bytes + bytes;
+        (promises.available_bytes >= floor + promised_bytes).then(|| {
+            promises.promised_bytes = promised_bytes;
+            SpacePromise { reserve: Arc::clone(self), bytes }
+        })
     }
 
     /// Whether the headroom is used up. It asks the file system.
@@ -138,11 +174,14 @@ impl Reserve {
         }
     }
 
-    /// Fails like a full disk if writing `bytes` would leave less than `floor` available.
+    /// Fails like a full disk if writing `bytes` would leave less than `floor` beside the promises.
     fn check(&self, bytes: u64, floor: u64) -> io::Result<()> {
-        if self.available_bytes() < floor + bytes {
+        let available = self.available_bytes();
+        let mut promises = self.promises.lock();
+        if available < floor + bytes + promises.promised_bytes {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
+        promises.available_bytes = available - bytes;
         Ok(())
     }
 
@@ -176,6 +215,7 @@ impl ReservedStorage {
             is_inherited: true.into(),
             files: Mutex::new(files),
             loans: 0.into(),
+            promises: Mutex::new(Promises { available_bytes: 0, promised_bytes: 0 }),
             free_bytes: Box::new(free_bytes),
             storage,
             options,
@@ -308,6 +348,21 @@ mod tests {
         let _loan = storage.0.lend();
         file.write_at(&[1; 1200], 0).expect("written");
         file.write_at(&[1], 1200).expect_err("the rest is for the checkpoint");
+    }
+
+    #[test]
+    fn promised_space_is_not_given_away_again() {
+        let (disk, storage) = full();
+        disk.set_capacity(2600);
+        assert_eq!(storage.0.available_bytes(), 2600);
+        let pages = storage.create(&pages::file_name(1)).expect("created");
+        let queued = storage.0.promise(900, 800).expect("there is space");
+        pages.write_at(&[1; 101], 0).expect_err("it can wait");
+        pages.write_at(&[1; 100], 0).expect("written");
+        assert!(storage.0.promise(801, 800).is_none());
+        storage.create("log").expect("created").write_at(&[1; 900], 0).expect("written");
+        drop(queued);
+        assert!(storage.0.promise(801, 800).is_none() && storage.0.promise(800, 800).is_some());
     }
 
     #[test]
