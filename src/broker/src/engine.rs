@@ -33,7 +33,7 @@ use isthmus_cluster::member::{Committed, Content};
 use isthmus_core::codec::DecodeError;
 use isthmus_core::paging::PageKey;
 use isthmus_core::{
-    Dispatcher, DispatcherOptions, Formats, FormatsHeard, Ledger, LogPosition, codec,
+    Dispatcher, DispatcherOptions, Formats, FormatsHeard, KeptInput, Ledger, LogPosition, codec,
 };
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
@@ -626,12 +626,14 @@ impl Engine {
         self.serving_mut().map(|leading| &mut leading.dispatcher)
     }
 
-    /// Writes what lets the log go over to a later format, if this node leads.
-    pub(crate) fn agree_on_format(&mut self, heard: &FormatsHeard) {
+    /// Writes what lets the log go over to a later format, if this node leads. `members` decides who
+    /// must read it.
+    pub(crate) fn agree_on_format(&mut self, members: impl FnOnce(KeptInput) -> FormatsHeard) {
         if let Role::Leading(leading) = &mut self.role
             && !leading.is_frozen()
         {
-            leading.dispatcher.agree_on_format(&self.state_machine.ledger, heard);
+            let (dispatcher, ledger) = (&mut leading.dispatcher, &self.state_machine.ledger);
+            dispatcher.agree_on_format(ledger, &members(dispatcher.kept_input(ledger)));
         }
     }
 

@@ -472,6 +472,7 @@ impl Broker {
         let threads = assembly.options().threads.clone();
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
         let is_leaving = Arc::new(AtomicBool::new(false));
+        let input = Arc::new(formats::WaitingInput::default());
         let barrier = Barrier::new(Arc::downgrade(&driver));
         let election_timeout = member.election_timeout;
         let watchdog = assembly.watchdog();
@@ -481,7 +482,7 @@ impl Broker {
             let (is_leaving, barrier) = (Arc::clone(&is_leaving), barrier.clone());
             let driver = Arc::downgrade(&driver);
             let clocks = Arc::clone(&assembly.clocks);
-            let formats = prepared.services.formats.clone();
+            let (formats, input) = (prepared.services.formats.clone(), Arc::clone(&input));
             let (threads, interval) =
                 (threads.clone(), REPORT_INTERVAL_MAX.min(election_timeout / 2));
             async move {
@@ -498,7 +499,7 @@ impl Broker {
                 watchdog
                     .critical(
                         "format-agreement",
-                        formats::agree(member.clone(), Weak::clone(&driver), formats),
+                        formats::agree(member.clone(), Weak::clone(&driver), formats, input),
                     )
                     .spawn();
                 let clocks = ClockComparer { member: member.clone(), clocks, interval };
@@ -541,6 +542,7 @@ impl Broker {
                     election_timeout,
                     Arc::clone(&is_leaving),
                     Arc::clone(&assembly.clocks),
+                    input,
                     (barrier.clone(), Handle::current()),
                 ),
             )

@@ -44,12 +44,12 @@ pub mod topology;
 pub use dispatcher::{
     AuditStamp, Backlog, ClientName, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus,
     Counters, Culprit, Definition, DefinitionChange, DeletedMessages, Dispatcher,
-    DispatcherOptions, ExchangeCounters, Federated, HandoverOptions, LargeQueue, Link, LinkCount,
-    Links, MemoryLevel, Named, Output, PAUSED, PolicyImpact, Promotion, ProtocolCounters,
-    QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus, QueueTotals, ReaderStatus,
-    Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES, SPACE_REPORT_DELAY, ShareOptions,
-    SilentSubscription, Stop, StreamStatus, TopicCounters, TrashItem, Warning, Watch, Whereabouts,
-    YIELDING_CONSUMER,
+    DispatcherOptions, ExchangeCounters, Federated, HandoverOptions, KeptInput, LargeQueue, Link,
+    LinkCount, Links, MemoryLevel, Named, Output, PAUSED, PolicyImpact, Promotion,
+    ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
+    QueueTotals, ReaderStatus, Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES,
+    SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,
+    TrashItem, Warning, Watch, Whereabouts, YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement, Recalled};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

@@ -3,6 +3,7 @@
 //! It never waits for the engine or the disk, and for consensus only with a timeout.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::succession::{
 };
 use crate::barrier::Barrier;
 use crate::clock::{Clocks, distance};
+use crate::formats::WaitingInput;
 use crate::progress::STALL_TIMEOUT;
 
 /// The time between checks.
@@ -27,6 +29,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// In how many consecutive checks another node must be fitter. This gives the others time to report
 /// a shared problem. Checks are counted, not timed, because the whole host may have been paused.
 const CONFIRMATIONS: u32 = 12;
+
+/// The same for a node with release 0.5. Input waits meanwhile.
+const OLD_CONFIRMATIONS: u32 = 6;
 
 /// Log time ignores a wrong clock. Only a larger error fails valid tokens and signatures.
 const HARMLESS_SKEW: Duration = Duration::from_secs(60);
@@ -52,6 +57,7 @@ pub(super) async fn supervise(
     election_timeout: Duration,
     is_leaving: Arc<AtomicBool>,
     clocks: Arc<Clocks>,
+    input: Arc<WaitingInput>,
     (barrier, engine_runtime): (Barrier, Handle),
 ) {
     let mut supervisor = Supervisor {
@@ -62,6 +68,7 @@ pub(super) async fn supervise(
         histories: BTreeMap::new(),
         led_at: Instant::now(),
         confirmations: 0,
+        old_confirmations: 0,
     };
     let role_state = member.role_state();
     while role_state.borrow().ended.is_none() {
@@ -81,6 +88,10 @@ pub(super) async fn supervise(
         own.has_wrong_clock &= skew.is_some_and(|skew| skew > HARMLESS_SKEW);
         if let Some((successor, problem)) = supervisor.successor(&status, &own) {
             supervisor.step_down(status.term, successor, problem).await;
+        } else if let Some(successor) = supervisor.old_successor(&status, &input) {
+            let why = "the upgrade pauses queries or delivery streams, so a node with release 0.5 \
+                       leads for as long as it can";
+            supervisor.step_down(status.term, successor, why).await;
         }
     }
 }
@@ -95,6 +106,7 @@ struct Supervisor {
     /// When this node last led, or when it started.
     led_at: Instant,
     confirmations: u32,
+    old_confirmations: u32,
 }
 
 impl Supervisor {
@@ -145,13 +157,29 @@ impl Supervisor {
         is_due.then_some((successor.peer.id, problem))
     }
 
-    async fn step_down(&mut self, term: u64, successor: MemberId, problem: Problem) {
+    /// The node with release 0.5 that should lead now. One that has just handed over in order to
+    /// stop still looks healthy for a moment.
+    fn old_successor(&mut self, status: &ClusterStatus, input: &WaitingInput) -> Option<MemberId> {
+        let (member, confirmations) = (&self.member, std::mem::take(&mut self.old_confirmations));
+        let preferred = input.preferred_leaders(member);
+        let candidates = other_voters(status).filter(|peer| {
+            preferred.contains(&peer.peer.id)
+                && fitness(member, peer.peer.id) >= fitness(member, status.id)
+                && is_in_sync(member, status, peer)
+        });
+        let successor = best(member, status, candidates).filter(|_| status.role == Role::Leader)?;
+        self.old_confirmations = confirmations.saturating_add(1);
+        let is_due = confirmations >= OLD_CONFIRMATIONS && is_near(successor, status.committed);
+        is_due.then_some(successor.peer.id)
+    }
+
+    async fn step_down(&mut self, term: u64, successor: MemberId, why: impl Display) {
         let own = self.member.health().own();
         if can_hand_over(&own) && self.barrier.is_closed() {
             return;
         }
-        tracing::warn!(successor = successor.node(), "this node is stepping down: {problem}");
-        self.confirmations = 0;
+        tracing::warn!(successor = successor.node(), "this node is stepping down: {why}");
+        (self.confirmations, self.old_confirmations) = (0, 0);
         if can_hand_over(&own) {
             // In the background, so that this node still escapes at once if it fails meanwhile.
             let (barrier, member) = (self.barrier.clone(), self.member.clone());

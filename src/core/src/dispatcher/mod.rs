@@ -108,7 +108,9 @@ pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
 use self::topology::SETTING_BYTES;
 pub use self::topology::{AuditStamp, Definition, DefinitionChange, DeletedMessages, TrashItem};
-pub use self::turn::{Clock, DispatcherOptions, MemoryLevel, SPACE_REPORT_DELAY, ShareOptions};
+pub use self::turn::{
+    Clock, DispatcherOptions, KeptInput, MemoryLevel, SPACE_REPORT_DELAY, ShareOptions,
+};
 pub use self::whereabouts::Whereabouts;
 
 /// The leader's state for one term. It executes commands, proposes facts and delivers messages.
@@ -324,6 +326,11 @@ impl Dispatcher {
     /// Committed changes of definitions.
     pub fn take_changes(&mut self) -> Vec<DefinitionChange> {
         self.catalog.take_changes()
+    }
+
+    /// Whether streams are kept for paused queries or delivery streams.
+    pub fn kept_input(&self, ledger: &Ledger) -> KeptInput {
+        self.turn.kept_input(ledger)
     }
 
     /// Writes what lets the log go over to a later format, after what was heard of the members.

@@ -17,6 +17,10 @@ const ACTIONS: [(Action, &str, &str); 3] = [
 const STOPPED_CLUSTER: &str = "This cluster cannot be upgraded node by node to this release. First \
     upgrade all its members to 0.5, or stop all nodes before you start one with this release.";
 
+const PAUSES_IN_CLUSTER: &str = "Nothing that was checked prevents the upgrade. Nodes with 0.5 lead \
+    for as long as they can, so that the pauses begin late. If retention becomes due during a pause, \
+    the cluster switches to the new format without those nodes, and cannot roll back.";
+
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) path: String,
@@ -68,6 +72,9 @@ impl Report {
             None if self.notices.is_empty() => "An import converts nothing.",
             None => "An import converts the file as listed.",
             Some(FORMAT_VERSION) => "The data is already in this release's format.",
+            Some(_) if self.is_cluster_member && !self.notices(Action::Pause).is_empty() => {
+                PAUSES_IN_CLUSTER
+            }
             Some(_) => "Nothing that was checked prevents the upgrade.",
         }
     }

@@ -106,6 +106,7 @@ impl StreamManager<'_> {
             return self.queues.serve_by(held.id, due);
         }
         if is_kept(ledger, held) {
+            self.turn.has_deferred_retention = true;
             stream.trimming = Trimming::Waiting { until: now + GRACE, bytes };
             return self.queues.serve_by(held.id, now + GRACE);
         }

@@ -1,6 +1,7 @@
 //! What the log can hold, and the switch to a newer format.
 
-use isthmus_model::{CommandError, Table};
+use isthmus_model::internal::KEPT_STREAMS;
+use isthmus_model::{CommandError, SettingKind, Table};
 
 use super::Turn;
 use crate::codec::LEVELS_MAX;
@@ -9,6 +10,17 @@ use crate::{FormatsHeard, Ledger, LogEntry};
 /// About how many bytes a fact about formats has.
 const FACT_BYTES: u64 = 16;
 
+/// The input of what an upgrade has paused. A leader with release 0.5 would apply retention to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeptInput {
+    /// No stream is kept.
+    Nothing,
+    /// Retention would not remove any of it yet.
+    WithinRetention,
+    /// Retention is overdue.
+    BeyondRetention,
+}
+
 impl Turn {
     /// # Panics
     /// If a member could not read the entry. Once committed, it would stop that member for good.
@@ -16,6 +28,18 @@ impl Turn {
         for fact in &entry.facts {
             let (needed, kind) = (fact.format(), std::mem::discriminant(fact));
             assert!(needed <= self.format, "{kind:?} needs format {needed}, not {}", self.format);
+        }
+    }
+
+    /// See [`crate::Dispatcher::kept_input`].
+    pub(crate) fn kept_input(&self, ledger: &Ledger) -> KeptInput {
+        let mut progress = ledger.settings().of_kind(SettingKind::Progress);
+        if !progress.any(|(_, table)| table.get(KEPT_STREAMS).is_some()) {
+            KeptInput::Nothing
+        } else if self.has_deferred_retention {
+            KeptInput::BeyondRetention
+        } else {
+            KeptInput::WithinRetention
         }
     }
 

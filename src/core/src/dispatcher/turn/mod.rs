@@ -21,6 +21,7 @@ use crate::filtering::{Chance, Readers, Routed};
 use crate::{HandoverOptions, Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
+pub use self::formats::KeptInput;
 pub(crate) use self::formats::check_nesting;
 pub use self::move_budget::SPACE_REPORT_DELAY;
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
@@ -52,6 +53,8 @@ pub(crate) struct Turn {
     holds_moves: bool,
     /// Whether memory is too short for the stored copies of fan-outs.
     pub(crate) holds_fan_outs: bool,
+    /// Whether a stream has been kept beyond its retention in this term.
+    pub(crate) has_deferred_retention: bool,
 }
 
 impl Turn {
@@ -71,6 +74,7 @@ impl Turn {
             epoch: 1,
             holds_moves: false,
             holds_fan_outs: false,
+            has_deferred_retention: false,
         }
     }
 
