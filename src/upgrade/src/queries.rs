@@ -20,10 +20,13 @@ const REVIEW: &str = "review";
 const FIELDS: [&str; 6] =
     ["sql", "semantics", "owner", "owner_is_external", "paused", "memory_limit_bytes"];
 
+/// No release has accepted longer SQL, and the time to check it grows faster than its length.
+const SQL_BYTES_MAX: usize = 64 << 10;
+
 pub(crate) fn convert(conversion: &mut Conversion) {
     for (key, stored) in conversion.parameters("query") {
         let Some(Value::Map(query)) = stored.get("value") else { continue };
-        let sql = query.get("sql").and_then(Value::as_str);
+        let sql = query.get("sql").and_then(Value::as_str).filter(|it| it.len() <= SQL_BYTES_MAX);
         let Some(sql) = sql.filter(|_| is_legacy(query, conversion.origin)) else { continue };
         let (mut query, mut stored) = (query.clone(), Table::clone(&stored));
         set(&mut query, "semantics", Value::String("flink".to_owned()));
@@ -43,7 +46,12 @@ pub(crate) fn convert(conversion: &mut Conversion) {
                 if conversion.keeps_format_6 {
                     // The reason alone pauses it in this release. Release 0.5 would not keep a paused
                     // query's input, so it continues the query as it was.
-                    if stored.get(REVIEW).is_none() {
+                    // Its default is the legacy semantics. This release cannot read that name, and
+                    // would delete the state of a query that has it.
+                    query.0.retain(|(field, _)| field != "semantics");
+                    let value = Value::Map(query);
+                    if stored.get(REVIEW).is_none() || stored.get("value") != Some(&value) {
+                        set(&mut stored, "value", value);
                         set(&mut stored, REVIEW, Value::String(why.clone()));
                         store(conversion, key, stored, Action::Pause, why);
                     }
@@ -144,8 +152,10 @@ mod tests {
     #[test]
     fn a_leader_with_release_0_5_continues_a_paused_query_as_it_was() {
         let key = SettingKey::parameter("/", "query", "q");
+        // An import of release 0.5 stores the value as it is given.
+        let given = json!({"sql": AVERAGE, "paused": false, "semantics": "legacy"});
         let value = json!({"sql": AVERAGE, "paused": false});
-        let mut stored = Arc::new(Table(vec![("value".to_owned(), json::value(value.clone()))]));
+        let mut stored = Arc::new(Table(vec![("value".to_owned(), json::value(given))]));
         for notices in [1, 0] {
             let mut conversion = Conversion::new(Origin::Stored, Vec::new());
             conversion.keeps_format_6 = true;
@@ -156,6 +166,13 @@ mod tests {
             assert!(stored.get(REVIEW).is_some());
             assert_eq!(conversion.notices().len(), notices);
         }
+    }
+
+    #[test]
+    fn sql_that_is_too_long_is_left_for_the_import_to_refuse() {
+        let value = json!({"sql": PLAIN.to_owned() + &" ".repeat(SQL_BYTES_MAX)});
+        let (stored, actions) = converted(Origin::OldExport, &value);
+        assert_eq!((&stored["value"], actions), (&value, Vec::new()));
     }
 
     #[test]
