@@ -80,6 +80,10 @@ fn pause_legacy(destination: &mut Json, origin: Origin) -> bool {
     let is_legacy = match option(&options, "mapping") {
         Some((place, "legacy")) => {
             options.replace_range(place, "");
+            // No release has accepted the option twice, so the import reports it.
+            if option(&options, "mapping").is_some() {
+                return false;
+            }
             true
         }
         Some(_) => false,
@@ -229,6 +233,7 @@ mod tests {
             (Origin::OldExport, "CSV MAPPING 'standard'", None, None),
             (Origin::OldExport, "CSV TIMEFORMAT 'epochsecs'", None, None),
             (Origin::OldExport, upsert, None, None),
+            (Origin::OldExport, "MAPPING 'legacy' MAPPING 'legacy'", None, None),
             (Origin::Document, "CSV", None, None),
             (Origin::Document, "CSV", Some("legacy"), Some("CSV")),
             (Origin::Document, "CSV MAPPING 'legacy'", Some("standard"), Some("CSV")),

@@ -161,11 +161,26 @@ fn key_of_copy(
     let rest = rival.and_then(|rival| rival.strip_prefix(&*original.name)).unwrap_or_default();
     let mut spaces = 1 + rest.len() - rest.trim_start_matches(' ').len();
     loop {
-        let name = format!("{}{:spaces$}({type_name})", original.name, "");
+        let name = format!("{}{}({type_name})", original.name, " ".repeat(spaces));
         let key = SettingKey::of_vhost(original.kind, &original.vhost, &name);
         if conversion.setting(&key).is_none() {
             return key;
         }
         spaces += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conversion::Origin;
+
+    #[test]
+    fn a_copy_sorts_before_a_rival_with_any_number_of_spaces() {
+        let conversion = Conversion::new(Origin::OldExport, Vec::new());
+        let original = SettingKey::of_vhost(SettingKind::Policy, "/", "p");
+        let rival = format!("p{}!", " ".repeat(70_000));
+        let copy = key_of_copy(&conversion, &original, "classic", Some(&rival));
+        assert!(*original.name < *copy.name && *copy.name < *rival);
     }
 }
