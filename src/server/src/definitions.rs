@@ -84,7 +84,7 @@ impl Definitions {
         Definitions(vec![File::planned(config, start)])
     }
 
-    /// Logs what a new broker would skip, and prints the flags that it would disable.
+    /// Logs what a new broker would skip, and prints what it would convert.
     pub(crate) fn log_preview(&self, config: &Config) {
         // A plan has its own report.
         let files = self.0.iter().filter(|file| file.options.role == FileRole::File);

@@ -27,7 +27,12 @@ pub struct Notice {
 impl Notice {
     /// A notice about the object `name` of a virtual host. `kind` is a noun such as `bridge`.
     pub fn new(action: Action, kind: &str, vhost: &str, name: &str, detail: String) -> Notice {
-        Notice { action, object: format!("{kind} '{name}' in vhost '{vhost}'"), detail }
+        Notice { action, object: Notice::describe(kind, vhost, name), detail }
+    }
+
+    /// The `object` of a notice that [`Notice::new`] makes of these arguments.
+    pub fn describe(kind: &str, vhost: &str, name: &str) -> String {
+        format!("{kind} '{name}' in vhost '{vhost}'")
     }
 
     /// Writes it to the broker's log.

@@ -18,7 +18,7 @@ use crate::objects::queue::{self, QueueBody};
 use crate::objects::{binding, exchange, parameter, permission, policy, query, user, vhost};
 use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Link, Plan, Stage};
-use crate::{AwsSections, Document, LeftOut, LeftOutCode, RESERVED_PREFIX, unsupported};
+use crate::{AwsSections, Document, LeftOut, LeftOutCode, Notice, RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
 const OF_BROKER: [&str; 7] = [
@@ -48,7 +48,9 @@ pub(crate) struct Existing {
 /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
 /// as long as it takes to compile patterns and to hash passwords.
 pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing) -> Plan {
-    let Document(mut document, conversions) = document;
+    let reviewed = reviewed_queries(&document, vhost, &existing);
+    let Document(mut document, mut conversions) = document;
+    conversions.retain(|notice| !reviewed.contains(&notice.object));
     // In exports of one virtual host the objects do not name it. Since 4.0 the document does.
     let original = document.get("original_vhost_name").and_then(Value::as_str);
     let default_vhost = vhost.or(original).map(str::to_owned);
@@ -74,6 +76,23 @@ pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing)
         left_out: Vec::new(),
     };
     Plan { conversions, ..checker.check(document, own) }
+}
+
+/// The converted queries that the import does not pause again, as their notices name them.
+fn reviewed_queries(
+    document: &Document,
+    target_vhost: Option<&str>,
+    existing: &Existing,
+) -> HashSet<String> {
+    let original = document.0.get("original_vhost_name").and_then(Value::as_str);
+    let reviewed = |entry: &Value| {
+        let name = entry["name"].as_str().filter(|_| entry["component"] == query::COMPONENT)?;
+        let vhost = entry["vhost"].as_str().or(original).unwrap_or_default();
+        let key = SettingKey::parameter(target_vhost.unwrap_or(vhost), query::COMPONENT, name);
+        query::is_reviewed(name, &entry["value"], existing.parameters.get(&key)?)
+            .then(|| Notice::describe(query::COMPONENT, vhost, name))
+    };
+    document.section("parameters").iter().filter_map(reviewed).collect()
 }
 
 struct Checker {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::definitions::blocking;
 use crate::lockouts::Lockouts;
+use crate::objects::query;
 use crate::preview::accepted_policy;
 use crate::{Action, Definitions, Document, Error, Notice, Plan, RESERVED_PREFIX, unsupported};
 
@@ -64,6 +65,12 @@ fn normalized(section: &str, entry: &Value, vhost: Option<&str>) -> Option<Objec
         // An import removes the password.
         object.insert("password_hash".to_owned(), "".into());
         object.remove("hashing_algorithm");
+    }
+    if text("component") == query::COMPONENT
+        && let Some(Value::Object(value)) = object.get_mut("value")
+    {
+        // The conversion of an old query adds it, and no export has it.
+        value.remove(query::REVIEW);
     }
     if let Some(Value::Object(arguments)) = object.get_mut("arguments") {
         arguments.retain(|name, value| name != "x-queue-type" || value != "classic");

@@ -81,11 +81,6 @@ impl Plan {
         jobs.map(|job| (job.section, &job.entry)).chain(aws).chain(edits)
     }
 
-    /// The definitions of an earlier release that were converted.
-    pub fn conversions(&self) -> &[Notice] {
-        &self.conversions
-    }
-
     /// What will not be imported. The broker may refuse more, for example a queue that exists with
     /// other arguments.
     pub fn left_out(&self) -> &[LeftOut] {

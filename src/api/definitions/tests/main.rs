@@ -105,6 +105,26 @@ async fn one_vhost_is_copied_to_another() {
     assert_eq!(names(&target.export_vhost("/").await.unwrap(), "queues"), ["jobs"]);
 }
 
+#[tokio::test]
+async fn a_reviewed_query_is_neither_reported_as_paused_nor_as_different() {
+    let target = start();
+    let export = |value: &Value| {
+        let query = json!({ "vhost": "/", "component": "query", "name": "q", "value": value });
+        parse(&json!({ "parameters": [query] }))
+    };
+    let sql = "INSERT INTO b SELECT AVG(n) FROM a";
+    let old = json!({ "sql": sql, "owner": "guest", "paused": false });
+    let (mut resumed, mut other) = (old.clone(), old.clone());
+    resumed["semantics"] = "flink".into();
+    other["sql"] = sql.replace("AVG", "SUM").into();
+    assert_eq!(target.preview_import(export(&old), None).await.unwrap().conversions.len(), 1);
+
+    assert_eq!(target.import(export(&resumed), None).await.unwrap(), []);
+    let again = target.preview_import(export(&old), None).await.unwrap();
+    assert_eq!((again.conversions.len(), again.differences.len()), (0, 0));
+    assert_eq!(target.preview_import(export(&other), None).await.unwrap().conversions.len(), 1);
+}
+
 #[test]
 fn a_preview_names_what_would_be_left_out() {
     let policy = |name: &str, definition: Value| json!({ "vhost": "/", "name": name, "pattern": "x", "definition": definition });

@@ -98,10 +98,7 @@ pub fn import(
 ) -> Result<Option<Table>, Error> {
     let asked = value.as_object_mut().and_then(|fields| fields.remove(REVIEW));
     let mut query = Query::read(name, &value)?;
-    let old = before.and_then(|table| {
-        let old = Query::read(name, &parameter::value_of(table)).ok()?;
-        Some(Query { paused: old.paused || table.get(REVIEW).is_some(), ..old })
-    });
+    let old = before.and_then(|table| stored(name, table));
     let review = match before.filter(|_| old.as_ref().is_some_and(|old| old.sql == query.sql)) {
         Some(table) => table.get(REVIEW).and_then(Field::as_str),
         None => asked.as_ref().and_then(Value::as_str),
@@ -110,6 +107,18 @@ pub fn import(
     let mut table = parameter::table(serde_json::json!(query));
     table.0.extend(review.map(|why| (REVIEW.to_owned(), Field::String(why.to_owned()))));
     Ok((old != Some(query)).then_some(table))
+}
+
+/// Whether [`import`] ignores the review that `value` asks for, because this SQL has had one.
+pub(crate) fn is_reviewed(name: &str, value: &Value, before: &Table) -> bool {
+    value.get(REVIEW).is_some()
+        && before.get(REVIEW).is_none()
+        && stored(name, before).is_some_and(|old| value["sql"] == old.sql)
+}
+
+fn stored(name: &str, table: &Table) -> Option<Query> {
+    let query = Query::read(name, &parameter::value_of(table)).ok()?;
+    Some(Query { paused: query.paused || table.get(REVIEW).is_some(), ..query })
 }
 
 /// Checks the length of SQL text.
