@@ -31,8 +31,12 @@ pub(crate) struct Summary {
 }
 
 fn describe(queue: &QueueEffect) -> String {
-    let mut parts =
-        Vec::from_iter(queue.skipped_because.iter().map(|why| format!("skipped: {why}")));
+    let mut parts = Vec::from_iter(
+        queue
+            .skipped_because
+            .iter()
+            .map(|why| format!("a policy does not apply to it, because {why}")),
+    );
     parts.extend(queue.replaced_policy.iter().map(|name| format!("loses policy '{name}'")));
     parts.extend(queue.keys.iter().map(ValueChange::describe));
     if !queue.stops_dead_lettering.is_empty() {
@@ -67,9 +71,10 @@ impl Summary {
         summary.details.extend(effects.queues.iter().filter(|it| !is_surprising(it)).map(describe));
         if has_more {
             let changed = counted(effects.changed, "queue");
-            summary
-                .lines
-                .push(format!("in total, {changed} change and {} are skipped", effects.skipped));
+            summary.lines.push(format!(
+                "in total, {changed} change, and a policy skips {}",
+                effects.skipped
+            ));
         }
         match (effects.discarded, effects.at_risk) {
             (0, 0) => {}

@@ -32,7 +32,7 @@ const surprisesOf = ({
   discarded > 0 && `${counted(discarded, 'message')} would be deleted`,
   moved > 0 && `${counted(moved, 'message')} would be dead-lettered`,
   risk > 0 && `up to ${counted(risk, 'message')} could be deleted`,
-  why && `skipped, because ${why}`,
+  why && `a policy does not apply to it, because ${why}`,
   replaced && [`loses the policy ${replaced}`, keys.filter((key) => key.new === undefined).map((key) => key.field).join(', ')]
     .filter(Boolean).join(', and with it '),
 ].filter(Boolean)
@@ -46,5 +46,5 @@ export function effectsNotice(effects) {
     ...queues.slice(0, NAMED_MAX).map((queue) => el('li', {}, el('b', {}, queue.name),
       `${queue.vhost === '/' ? '' : ` in ${queue.vhost}`}: ${surprisesOf(queue).join('; ')}.`)),
     queues.length > NAMED_MAX &&
-      el('li', {}, `In total, ${counted(effects.changed, 'queue')} change and ${count(effects.skipped)} are skipped.`)))
+      el('li', {}, `In total, ${counted(effects.changed, 'queue')} change, and a policy skips ${count(effects.skipped)}.`)))
 }
