@@ -55,8 +55,15 @@ impl FormatStatus {
         let newest = membership
             .map_or(FORMAT_NEWEST, |membership| u32::from(membership.member().newest_format()));
         let members = membership.map(|membership| membership.member().formats().members);
-        let members = members.into_iter().flatten().map(|(member, _)| member);
-        let waits_for = members.filter(|member| formats.read_by(member.0) < newest).collect();
+        let mut members = members.unwrap_or_default();
+        let is_logged = |member: &MemberId| formats.read_by(member.0) >= newest;
+        if members.iter().any(|(member, _)| is_logged(member)) {
+            members.retain(|(member, _)| !is_logged(member));
+        } else {
+            // A leader with an older release logs no format after its own, so handshakes decide.
+            members.retain(|(_, heard)| heard.is_none_or(|heard| u32::from(heard) < newest));
+        }
+        let waits_for = members.into_iter().map(|(member, _)| member).collect();
         FormatStatus { in_use: formats.in_use(), newest, waits_for }
     }
 }
