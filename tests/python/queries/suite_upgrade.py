@@ -18,8 +18,13 @@ AVERAGE = (
 )
 
 
-def counting(name: str) -> str:
-    return count_per_second(topic(name), stream(name))
+def start_plain_and_counting(broker: Broker) -> Client:
+    client = Client(broker)
+    for name, script in ("plain", copy), ("counting", count_per_second):
+        client.create(client.create_stream(name), script(topic(name), stream(name)),
+                      semantics="legacy")
+    client.publish("plain", [{"s": "before"}], "amq.topic")
+    return client
 
 
 def with_values(name: str, insert: str) -> str:
@@ -44,11 +49,7 @@ def upgrade(broker: Broker, worker: Path | None = None) -> None:
 
 def test_a_plain_query_keeps_running_and_windows_wait_for_a_review(tmp_path: Path) -> None:
     with old_broker(tmp_path) as broker:
-        client = Client(broker)
-        client.create(client.create_stream("plain"), copy(topic("plain"), stream("plain")),
-                      semantics="legacy")
-        client.create(client.create_stream("counting"), counting("counting"), semantics="legacy")
-        client.publish("plain", [{"s": "before"}], "amq.topic")
+        client = start_plain_and_counting(broker)
         assert send_times(client, "counting", 1, 2, 3, 1001) == [3]
         exported = client.api("GET", "definitions")
 
@@ -113,11 +114,7 @@ def test_state_that_cannot_be_converted_needs_a_confirmation(tmp_path: Path) -> 
 def test_release_0_5_runs_a_converted_definition_without_discarding_state(tmp_path: Path) -> None:
     """Its leader sees such a definition after a change of leader in a cluster that is upgraded."""
     with old_broker(tmp_path) as broker:
-        client = Client(broker)
-        client.create(client.create_stream("plain"), copy(topic("plain"), stream("plain")),
-                      semantics="legacy")
-        client.create(client.create_stream("counting"), counting("counting"), semantics="legacy")
-        client.publish("plain", [{"s": "before"}], "amq.topic")
+        client = start_plain_and_counting(broker)
         client.wait_caught_up("plain")
         assert send_times(client, "counting", 1, 2) == []
         parameters = client.api("GET", "definitions")["parameters"]
