@@ -48,7 +48,6 @@ pub mod timeline;
 mod topology;
 mod two_phase;
 mod typed;
-mod utf16;
 mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
@@ -95,5 +94,4 @@ pub use topology::{
 };
 pub use two_phase::{BranchKey, BranchState, Resolution, TwoPhaseOp, Xid};
 pub use typed::Typed;
-pub use utf16::utf16_units;
 pub use value::{Table, Value};

@@ -82,7 +82,8 @@ pub(crate) fn key_ring(config: &Config) -> Result<KeyRing, SecretError> {
     Ok(KeyRing::new(first, earlier, is_shared))
 }
 
-/// The secrets in a file, one a line.
+/// The secrets in a file, one a line. They are bytes, not text: a file may be binary, and dropping a
+/// byte order mark would change the key that stored rings are encrypted with.
 fn read(key: &'static str, path: &Path) -> Result<Vec<Vec<u8>>, SecretError> {
     let text = std::fs::read(path).map_err(|error| failed(key, path, &error))?;
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

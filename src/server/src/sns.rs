@@ -48,7 +48,7 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
     let networks = sns.targets.iter().map(|text| parse_network(text)).collect::<Result<_, _>>();
     let guard = Guard::new(networks.map_err(of_key("targets"))?, sns.ports.0.clone());
 
-    let authorities = ca_file.or(network.ca_file()).map(std::fs::read);
+    let authorities = ca_file.or(network.ca_file()).map(isthmus_text::read_pem);
     let authorities = authorities.transpose().map_err(of_key("ca_file"))?;
     let system = rustix::system::uname();
     let relay = Relay {

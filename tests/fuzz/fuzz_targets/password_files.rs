@@ -5,7 +5,7 @@
 use isthmus_auth::{FilePassword, PasswordFile, PasswordHash};
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|content: &[u8]| {
+fuzz_target!(|content: &str| {
     let _ = PasswordFile::detect(content);
     for format in [PasswordFile::Mosquitto, PasswordFile::Properties] {
         for (_, password) in format.read(content).unwrap_or_default() {

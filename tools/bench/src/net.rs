@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -111,7 +111,9 @@ fn config(options: &TlsOptions) -> Result<ClientConfig, String> {
         return Ok(builder.with_no_client_auth());
     };
     let chain = certificates(certificate)?;
-    let key = PrivateKeyDer::from_pem_file(key)
+    let key = isthmus_text::read_pem(key)
+        .map_err(pem::Error::Io)
+        .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
         .map_err(|error| format!("{}: cannot read a private key in PEM: {error}", key.display()))?;
     builder
         .with_client_auth_cert(chain, key)
@@ -121,10 +123,9 @@ fn config(options: &TlsOptions) -> Result<ClientConfig, String> {
 fn certificates(path: &std::path::Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let unreadable =
         |error| format!("{}: cannot read certificates in PEM: {error}", path.display());
-    let all: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(unreadable)?
-        .collect::<Result<_, _>>()
-        .map_err(unreadable)?;
+    let pem = isthmus_text::read_pem(path).map_err(pem::Error::Io).map_err(unreadable)?;
+    let all: Vec<_> =
+        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(unreadable)?;
     match all.is_empty() {
         true => Err(format!("{}: contains no certificate in PEM", path.display())),
         false => Ok(all),

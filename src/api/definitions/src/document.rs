@@ -1,7 +1,5 @@
 //! A document of definitions, and the encodings and forms in which tools save it.
 
-use std::borrow::Cow;
-
 use isthmus_api::json_size;
 use isthmus_api::users::PutUser;
 use isthmus_upgrade::{Notice, convert_document};
@@ -35,7 +33,7 @@ impl Document {
     /// If it is not a JSON object.
     pub fn parse(bytes: &[u8]) -> Result<Document, Error> {
         let invalid = |why: String| Error::Invalid(format!("definitions: {why}"));
-        let text = decode(bytes).map_err(invalid)?;
+        let text = isthmus_text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
         if text.trim().is_empty() {
             return Err(invalid("the document is empty".to_owned()));
         }
@@ -112,74 +110,18 @@ fn restore_object(value: &mut Value) {
     }
 }
 
-/// The text of a file in UTF-8 or UTF-16, with or without a byte-order mark.
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // JSON starts with an ASCII character: a zero byte beside it means UTF-16 without a mark.
-        [1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => utf8(bytes),
-    }
-}
-
-fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        // A code page cannot be detected, and a wrong guess would change names.
-        format!("line {line} contains bytes that are not UTF-8; save the file as UTF-8")
-    })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, String> {
-    let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    match text {
-        Ok(text) if bytes.len().is_multiple_of(2) => Ok(Cow::Owned(text)),
-        _ => Err("the document is damaged UTF-16; save the file as UTF-8".to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    const TEXT: &str = "{\"vhosts\": [{\"name\": \"café\"}]}\r\n";
-
-    fn expected() -> Value {
-        json!({ "vhosts": [{ "name": "café" }] })
-    }
 
     fn refusal(bytes: &[u8]) -> String {
         Document::parse(bytes).expect_err("refused").to_string()
     }
 
     #[test]
-    fn all_usual_encodings_are_read() {
-        let le: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let be: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for bytes in [
-            TEXT.as_bytes().to_vec(),
-            [b"\xef\xbb\xbf", TEXT.as_bytes()].concat(),
-            [b"\xff\xfe", &le[..]].concat(),
-            [b"\xfe\xff", &be[..]].concat(),
-            le,
-            be,
-        ] {
-            assert_eq!(json!(Document::parse(&bytes).expect("read")), expected(), "{bytes:x?}");
-        }
-    }
-
-    #[test]
     fn errors_name_the_cause() {
         let latin1 = b"{\"vhosts\":\n[{\"name\": \"caf\xe9\"}]}";
         assert!(refusal(latin1).contains("line 2 contains bytes that are not UTF-8"));
-        assert!(refusal(b"\xff\xfe{").contains("damaged UTF-16"));
-        assert!(refusal(b"\xff\xfe{\0\0\xd8").contains("damaged UTF-16"));
         assert!(refusal(b"{\"a\": 1,}").contains("line 1 column 9"));
         assert!(refusal(b" \n").contains("is empty"));
         assert!(refusal(b"[]").contains("must be a JSON object"));

@@ -210,9 +210,8 @@ fn tls(ca_file: Option<&Path>) -> Result<ClientConfig, ConfigError> {
     match ca_file {
         Some(path) => {
             let wrong = |reason: String| ConfigError::CaFile { path: path.to_owned(), reason };
-            let certificates =
-                CertificateDer::pem_file_iter(path).map_err(|error| wrong(error.to_string()))?;
-            for certificate in certificates {
+            let pem = isthmus_text::read_pem(path).map_err(|error| wrong(error.to_string()))?;
+            for certificate in CertificateDer::pem_slice_iter(&pem) {
                 let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
                 roots.add(certificate).map_err(|error| wrong(error.to_string()))?;
             }

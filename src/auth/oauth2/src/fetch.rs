@@ -89,7 +89,7 @@ impl Fetcher {
 }
 
 fn trusting(ca_file: &Path) -> Result<Tls, KeysError> {
-    let pem = std::fs::read(ca_file);
+    let pem = isthmus_text::read_pem(ca_file);
     let pem = pem.map_err(|source| KeysError::File { path: ca_file.to_owned(), source })?;
     Tls::from_ca_pem(&pem).ok_or_else(|| KeysError::NoCertificate(ca_file.to_owned()))
 }

@@ -302,7 +302,7 @@ fn read(path: &Path, known: Option<Stamp>) -> Result<(Stamp, Option<KeySet>), Ke
     if known == Some(stamp) {
         return Ok((stamp, None));
     }
-    let json = std::fs::read(path).map_err(failed)?;
-    let keys = KeySet::parse(&json, &path.display().to_string())?;
+    let json = isthmus_text::read_text(path).map_err(failed)?;
+    let keys = KeySet::parse(json.as_bytes(), &path.display().to_string())?;
     Ok((stamp, Some(keys)))
 }

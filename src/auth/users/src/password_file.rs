@@ -3,8 +3,6 @@
 use std::collections::HashMap;
 use std::str::Chars;
 
-use isthmus_model::utf16_units;
-
 use crate::PasswordHash;
 
 /// The syntax of a password file.
@@ -40,8 +38,8 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 impl PasswordFile {
     /// The syntax that the hashes in `content` show; `None` if it has none.
-    pub fn detect(content: &[u8]) -> Option<PasswordFile> {
-        let text = decode(content);
+    pub fn detect(content: &str) -> Option<PasswordFile> {
+        let text = plain_lines(content);
         text.lines().filter(|line| !line.trim_start().starts_with('#')).find_map(|line| {
             if has_mosquitto_hash(line) {
                 return Some(PasswordFile::Mosquitto);
@@ -54,9 +52,9 @@ impl PasswordFile {
     ///
     /// # Errors
     /// Every line that cannot be imported.
-    pub fn read(self, content: &[u8]) -> Result<Vec<(String, FilePassword)>, Vec<LineError>> {
+    pub fn read(self, content: &str) -> Result<Vec<(String, FilePassword)>, Vec<LineError>> {
         let (mut users, mut errors, mut seen) = (Vec::new(), Vec::new(), HashMap::new());
-        for (line, text) in self.entries(&decode(content)) {
+        for (line, text) in self.entries(&plain_lines(content)) {
             let user = match self {
                 PasswordFile::Mosquitto => mosquitto_user(&text),
                 PasswordFile::Properties => properties_user(&text),
@@ -101,13 +99,8 @@ impl PasswordFile {
     }
 }
 
-/// UTF-16 with a byte order mark, UTF-8, or else Latin-1, which Java writes. Lines end with LF.
-fn decode(content: &[u8]) -> String {
-    let text = match utf16_units(content) {
-        Some(units) => String::from_utf16_lossy(&units),
-        None => String::from_utf8(content.to_vec())
-            .unwrap_or_else(|_| content.iter().copied().map(char::from).collect()),
-    };
+/// The text with LF line ends.
+fn plain_lines(text: &str) -> String {
     // Concatenated files have a byte order mark in the middle, and DOS ends files with Ctrl-Z.
     let text = text.trim_end_matches('\x1a').replace('\u{feff}', "");
     text.replace("\r\n", "\n").replace('\r', "\n")
@@ -196,7 +189,7 @@ mod tests {
     use super::*;
     use crate::password::imported::tests::HASHES;
 
-    fn read(file: PasswordFile, content: &[u8]) -> Vec<String> {
+    fn read(file: PasswordFile, content: &str) -> Vec<String> {
         let shown = |(name, password)| match password {
             FilePassword::Hash(hash) => format!("{name}|{}", hash.text()),
             FilePassword::Plain(password) => format!("{name}|{password}"),
@@ -208,17 +201,11 @@ mod tests {
     }
 
     #[test]
-    fn mosquitto_files_are_read_however_they_were_saved() {
+    fn mosquitto_files_are_read_with_any_line_ends() {
         let [(_, seven), (_, six), _] = HASHES;
         let text = format!("# ENC(devices)\n\nsensor 1:{seven}\n  CN=zoë : {six} ");
-        let utf16 = format!("\u{feff}{text}");
-        for content in [
-            text.clone().into_bytes(),
-            format!("\u{feff}{text}\n").replace('\n', "\r\n").into_bytes(),
-            text.replace('\n', "\r").into_bytes(),
-            text.chars().map(|c| c as u8).collect(),
-            utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        ] {
+        for end in ["\n", "\r\n", "\r"] {
+            let content = text.replace('\n', end);
             assert_eq!(PasswordFile::detect(&content), Some(PasswordFile::Mosquitto));
             let expected = [format!("sensor 1|{seven}"), format!("CN=zoë|{six}")];
             assert_eq!(read(PasswordFile::Mosquitto, &content), expected);
@@ -232,10 +219,10 @@ mod tests {
         let text = format!(
             "! comment\\\na = {artemis} \nb:{escaped}\nc d=e \nf\\ g==\\u00e4\\\n   h\\\\\ni=#j"
         );
-        assert_eq!(PasswordFile::detect(text.as_bytes()), Some(PasswordFile::Properties));
+        assert_eq!(PasswordFile::detect(&text), Some(PasswordFile::Properties));
         let hashed = |name| format!("{name}|{artemis}");
         let expected = [&*hashed("a"), &*hashed("b"), "c|d=e ", "f g|=äh\\", "i|#j"];
-        assert_eq!(read(PasswordFile::Properties, text.as_bytes()), expected);
+        assert_eq!(read(PasswordFile::Properties, &text), expected);
     }
 
     #[test]
@@ -263,7 +250,7 @@ mod tests {
                 ],
             ),
         ] {
-            let errors = read(file, text.as_bytes());
+            let errors = read(file, text);
             assert_eq!(errors.len(), expected.len(), "{errors:?}");
             for (error, part) in errors.iter().zip(expected) {
                 assert!(error.contains(part) && !error.contains("hush"), "{error}");

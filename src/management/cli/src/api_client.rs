@@ -1,6 +1,6 @@
 //! A client of the management API, for the commands that ask a running broker.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,7 @@ use hyper::Request;
 use isthmus_api::common::ErrorResponse;
 use isthmus_api::field;
 use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
-use rustix::process::{Signal, getpid, kill_process};
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use isthmus_text::Encoding;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -30,9 +29,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest accepted answer, in bytes: definitions may be long.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
-
-/// The longest line that a terminal gives, in bytes.
-const LINE_BYTES_MAX: usize = 4096;
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -412,7 +408,7 @@ pub fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, Api
 
 /// TLS settings that trust the CAs in a PEM file, or why it cannot be used.
 pub fn trusting(ca_file: &Path) -> Result<Tls, String> {
-    let pem = std::fs::read(ca_file).map_err(|error| error.to_string())?;
+    let pem = isthmus_text::read_pem(ca_file).map_err(|error| error.to_string())?;
     Tls::from_ca_pem(&pem).ok_or_else(|| "the file contains no certificate".to_owned())
 }
 
@@ -430,12 +426,21 @@ pub fn password_from_input() -> Result<String, ApiError> {
     if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
         return Ok(password);
     }
-    let mut line = String::new();
-    let read = io::stdin().lock().read_line(&mut line).map_err(ApiError::Password)?;
-    if read == 0 {
-        return Err(ApiError::Password(io::ErrorKind::UnexpectedEof.into()));
+    password_from_stdin().map_err(ApiError::Password)
+}
+
+/// The first line of standard input.
+pub(crate) fn password_from_stdin() -> io::Result<String> {
+    let (mut input, mut bytes) = (io::stdin().lock(), Vec::new());
+    // A script may leave its pipe open, so this does not wait for the end.
+    input.read_until(b'\n', &mut bytes)?;
+    // In UTF-16, that byte is only half of a character.
+    if Encoding::for_bom(&bytes).is_some() {
+        input.read_to_end(&mut bytes)?;
     }
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    let text = isthmus_text::decode(&bytes)?;
+    let line = text.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(line.trim_end_matches('\r').to_owned())
 }
 
 /// The first line of a file that only its owner and group can read. Kubernetes mounts secrets
@@ -451,7 +456,7 @@ pub fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
             "other users can read or change the file; run chmod 600 on it".to_owned(),
         ));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let text = isthmus_text::read_secret(path).map_err(|error| failed(error.to_string()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
@@ -461,43 +466,7 @@ pub fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
 /// # Errors
 /// If there is no terminal.
 pub fn password_from_terminal(prompt: &str) -> io::Result<String> {
-    let mut terminal = std::fs::File::options().read(true).write(true).open("/dev/tty")?;
-    let before = tcgetattr(&terminal)?;
-    let signals = [SpecialCodeIndex::VINTR, SpecialCodeIndex::VQUIT, SpecialCodeIndex::VSUSP];
-    let signals = signals.map(|index| before.special_codes[index]);
-    let mut silent = before.clone();
-    // The terminal must show again what is typed before the process ends: an interrupt ends the
-    // line instead.
-    silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
-    silent.local_modes.insert(LocalModes::ICANON);
-    silent.special_codes[SpecialCodeIndex::VEOL] = signals[0];
-    write!(terminal, "{prompt}: ")?;
-    tcsetattr(&terminal, OptionalActions::Flush, &silent)?;
-    let mut line = [0; LINE_BYTES_MAX];
-    // A terminal gives one line at a time.
-    let read = loop {
-        match terminal.read(&mut line) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            read => break read,
-        }
-    };
-    tcsetattr(&terminal, OptionalActions::Flush, &before)?;
-    writeln!(terminal)?;
-    let password = typed(&line[..read?], signals);
-    if password.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
-        kill_process(getpid(), Signal::INT)?;
-    }
-    password
-}
-
-/// The text of a line from a terminal, unless one of its characters stands for a signal.
-fn typed(line: &[u8], signals: [u8; 3]) -> io::Result<String> {
-    if line.iter().any(|byte| signals.contains(byte)) {
-        return Err(io::ErrorKind::Interrupted.into());
-    }
-    let text = std::str::from_utf8(line)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    rpassword::prompt_password(format!("{prompt}: "))
 }
 
 #[cfg(test)]
@@ -526,17 +495,6 @@ mod tests {
             );
         }
         assert!(http_client("http://127.0.0.1:15672/broker/", TlsFiles::default()).is_ok());
-    }
-
-    #[test]
-    fn interrupts_are_no_passwords() {
-        let signals = [3, 28, 26];
-        assert_eq!(typed("sécret \n".as_bytes(), signals).expect("a password"), "sécret ");
-        assert_eq!(typed(b"", signals).expect("the end of the input"), "");
-        for line in [&b"sec\x03"[..], b"\x03", b"sec\x1a\n"] {
-            let error = typed(line, signals).expect_err("interrupted");
-            assert_eq!(error.kind(), io::ErrorKind::Interrupted);
-        }
     }
 
     #[test]

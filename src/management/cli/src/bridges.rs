@@ -1,7 +1,5 @@
 //! `isthmus bridges`
 
-use std::io;
-
 use clap::{Args, Subcommand};
 use isthmus_api::bridges::{BridgeStatus, BridgeTestResult, TestBridge};
 use isthmus_api::common::Object;
@@ -121,10 +119,11 @@ pub(super) fn body(definition: &str) -> Result<SetParameter, ManageError> {
 
 /// Parses a definition; `-` reads it from standard input.
 fn read(definition: &str) -> Result<Value, ManageError> {
-    let text =
-        if definition == "-" { io::read_to_string(io::stdin()) } else { Ok(definition.to_owned()) };
-    let value = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
-    value
+    let text = match definition {
+        "-" => crate::json_file::read_text("-".as_ref())?,
+        text => text.to_owned(),
+    };
+    serde_json::from_str(&text)
         .map_err(|error| ManageError::Usage(format!("cannot read the definition as JSON: {error}")))
 }
 

@@ -125,7 +125,7 @@ impl Contexts {
             if fs::metadata(&path)?.permissions().mode() & 0o022 != 0 {
                 return Err(io::Error::other("other users can change it; run chmod 600 on it"));
             }
-            toml::from_str(&fs::read_to_string(&path)?).map_err(|error| {
+            toml::from_str(&isthmus_text::read_text(&path)?).map_err(|error| {
                 io::Error::other(format!("{}; fix or delete the file", error.message()))
             })
         };

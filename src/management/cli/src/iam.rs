@@ -180,7 +180,7 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
 
 /// A policy as text, so that the broker's errors name lines of the file.
 fn read(file: &Path) -> Result<Value, ManageError> {
-    std::fs::read_to_string(file).map(Value::String).map_err(|error| ManageError::File {
+    isthmus_text::read_text(file).map(Value::String).map_err(|error| ManageError::File {
         path: file.display().to_string(),
         what: error.to_string(),
     })

@@ -149,7 +149,7 @@ fn all_pages<T: DeserializeOwned>(
 }
 
 fn read(file: &Path) -> Result<String, ManageError> {
-    let text = std::fs::read_to_string(file).map(|text| text.trim().to_owned());
+    let text = isthmus_text::read_secret(file).map(|text| text.trim().to_owned());
     text.map_err(|error| ManageError::File {
         path: file.display().to_string(),
         what: error.to_string(),

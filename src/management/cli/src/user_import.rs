@@ -8,6 +8,7 @@ use isthmus_api::definitions::ImportReport;
 use isthmus_api::field;
 use isthmus_api::users::{Permission, PutUser, User};
 use isthmus_auth::{FilePassword, PasswordFile};
+use isthmus_text::{LATIN_1, decode, decode_as};
 use serde_json::{Value, json};
 
 use super::table::cell;
@@ -131,19 +132,26 @@ pub(super) fn store(
 }
 
 fn read(args: &ImportArgs) -> Result<Vec<(String, FilePassword)>, ManageError> {
-    let content = std::fs::read(&args.file).map_err(|error| failed(args, error.to_string()))?;
+    let unreadable = |error: std::io::Error| failed(args, error.to_string());
+    let content = std::fs::read(&args.file).map_err(unreadable)?;
+    // Java reads properties as Latin-1. Hashes are ASCII, so this text also shows the format.
+    let latin_1 = decode_as(&content, LATIN_1).map_err(unreadable)?;
     let is_properties = args.file.extension().is_some_and(|ending| ending == "properties");
     let format = match args.format {
         Some(Format::Mosquitto) => PasswordFile::Mosquitto,
         Some(Format::Properties) => PasswordFile::Properties,
         None if is_properties => PasswordFile::Properties,
-        None => PasswordFile::detect(&content).ok_or_else(|| {
+        None => PasswordFile::detect(&latin_1).ok_or_else(|| {
             let why = "it has no password hash of Mosquitto or Artemis; for Java properties with \
                        plain passwords, add --format properties";
             failed(args, why.to_owned())
         })?,
     };
-    let users = format.read(&content).map_err(|errors| {
+    let text = match format {
+        PasswordFile::Properties => latin_1,
+        PasswordFile::Mosquitto => decode(&content).map_err(unreadable)?,
+    };
+    let users = format.read(&text).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         failed(args, listed("nothing was imported", &errors))
     })?;

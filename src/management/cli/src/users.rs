@@ -218,7 +218,7 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     let mut names = args.names.clone();
     if let Some(file) = &args.file {
         let text = crate::json_file::read_text(file)?;
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let lines = text.lines().map(str::trim);
         names.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
     }
     if names.is_empty() {

@@ -1,10 +1,13 @@
-//! Reads the files of a source as editors save them.
+//! Finds and reads the files of a source.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
 
-use encoding_rs::{Encoding, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8};
+use isthmus_text::{LATIN_1, decode_as};
+use regex::bytes::Regex;
 
 use crate::{Error, Origin};
 
@@ -20,6 +23,11 @@ const INSTALLED: [&str; 6] = [
     "/opt/activemq",
     "/opt/apache-activemq",
 ];
+
+/// The encoding in an XML declaration. Templates often leave blank lines before it.
+static XML_ENCODING: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?-u)\A\s*<\?xml[^>]*\sencoding\s*=\s*["']([\w.:-]+)"#).expect("it is valid")
+});
 
 /// Where files come from.
 pub trait Disk {
@@ -119,13 +127,17 @@ pub struct SourceFile {
 }
 
 impl SourceFile {
-    /// Decodes UTF-8, UTF-16 with a byte order mark, or else Windows-1252.
-    pub fn new(path: PathBuf, bytes: &[u8]) -> SourceFile {
-        let text = match (Encoding::for_bom(bytes), str::from_utf8(bytes)) {
-            (None, Ok(text)) => text.into(),
-            // `decode` follows a byte order mark.
-            _ => WINDOWS_1252.decode(bytes).0,
-        };
+    /// Decodes a file. Its encoding is UTF-8, unless a byte order mark or an XML declaration names
+    /// another.
+    pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<SourceFile, Error> {
+        let declared = XML_ENCODING.captures(bytes).and_then(|it| Encoding::for_label(&it[1]));
+        // A declaration that is readable as ASCII is wrong if it says UTF-16.
+        let text = decode_as(bytes, declared.map_or(UTF_8, Encoding::output_encoding));
+        Ok(SourceFile::new(path.to_owned(), &text.map_err(|error| unreadable(path, &error))?))
+    }
+
+    /// A file with this text.
+    pub fn new(path: PathBuf, text: &str) -> SourceFile {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let later = text.match_indices('\n').map(|(offset, _)| offset + 1);
         SourceFile { path, line_starts: [0].into_iter().chain(later).collect(), text }
@@ -163,10 +175,18 @@ pub struct Files<'a> {
 impl Files<'_> {
     /// Reads and decodes a file.
     pub fn read(&self, path: &Path) -> Result<SourceFile, Error> {
-        let bytes = self.disk.read(path);
-        let bytes =
-            bytes.map_err(|error| Error::new(Origin::whole(path.display()), error.to_string()))?;
-        Ok(SourceFile::new(path.to_owned(), &bytes))
+        SourceFile::decode(path, &self.bytes(path)?)
+    }
+
+    /// Reads Java properties, which Java reads as Latin-1.
+    pub(crate) fn read_properties(&self, path: &Path) -> Result<SourceFile, Error> {
+        let bytes = self.bytes(path)?;
+        let text = decode_as(&bytes, LATIN_1).map_err(|error| unreadable(path, &error))?;
+        Ok(SourceFile::new(path.to_owned(), &text))
+    }
+
+    pub(crate) fn bytes(&self, path: &Path) -> Result<Vec<u8>, Error> {
+        self.disk.read(path).map_err(|error| unreadable(path, &error))
     }
 
     /// The entries of a directory, without its subdirectories. Broken links are included, so that
@@ -186,6 +206,10 @@ impl Files<'_> {
     pub fn find_directory(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
         candidates(named, from, self.disk).find(|path| self.disk.list(path).is_ok())
     }
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Error {
+    Error::new(Origin::whole(path.display()), error.to_string())
 }
 
 fn is_installed(file: &Path) -> bool {

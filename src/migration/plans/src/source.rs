@@ -166,10 +166,17 @@ struct Entry {
 
 fn entries(folder: &Path, files: &Files<'_>) -> Vec<Entry> {
     let paths = files.disk.list(folder).unwrap_or_default().into_iter();
-    let entry = |path: PathBuf| match files.read(&path) {
-        Ok(file) => {
-            let kind = Kind::of(&file);
-            Entry { path, kind, file: Ok(kind.map(|_| file)) }
+    let entry = |path: PathBuf| match files.bytes(&path) {
+        Ok(bytes) => {
+            let file = SourceFile::decode(&path, &bytes);
+            // Malformed text is an error only in a configuration, not in a key store or a database.
+            let kind = match &file {
+                Ok(file) => Kind::of(file),
+                Err(_) => {
+                    Kind::of(&SourceFile::new(path.clone(), &String::from_utf8_lossy(&bytes)))
+                }
+            };
+            Entry { path, kind, file: kind.map(|_| file).transpose() }
         }
         Err(error) => Entry { kind: Kind::of_name(&path), path, file: Err(error) },
     };

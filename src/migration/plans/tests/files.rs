@@ -40,21 +40,46 @@ fn file_items(plan: &Plan) -> Vec<(&str, Outcome, bool)> {
     items.map(|item| (&*item.subject, item.outcome, item.vendor_default)).collect()
 }
 
+fn plan_bytes(contents: &[(&str, &[u8])]) -> Result<Plan, Error> {
+    let contents = contents.iter().map(|(name, bytes)| (Path::new("d").join(name), bytes.to_vec()));
+    let disk = MemoryDisk(contents.collect());
+    plan_path(Path::new("d"), None, &Files { disk: &disk, variables: [].into() })
+}
+
 #[test]
-fn encodings_and_line_ends_give_the_same_text() {
-    let utf16: Vec<u8> = "\u{feff}a\r\né\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in ["a\né\n".as_bytes(), "\u{feff}a\r\né\r\n".as_bytes(), b"a\r\xe9\r", &utf16] {
-        let file = SourceFile::new("x".into(), bytes);
+fn line_ends_give_the_same_text() {
+    for text in ["a\né\n", "a\r\né\r\n", "a\ré\r"] {
+        let file = SourceFile::new("x".into(), text);
         assert_eq!(file.text, "a\né\n");
         assert_eq!([0, 1, 2].map(|offset| file.at(offset).line), [Some(1), Some(1), Some(2)]);
     }
 }
 
 #[test]
+fn xml_and_properties_have_their_own_encodings() {
+    let xml = b"<?xml version='1.0' encoding='ISO-8859-1'?><beans>\
+        <bean class='org.springframework.beans.factory.config.PropertyPlaceholderConfigurer'>\
+        <property name='locations'><value>file:names.properties</value></property></bean>\
+        <broker xmlns='http://activemq.apache.org/schema/core'><destinations>\
+        <queue physicalName='caf\xe9.${name}'/></destinations></broker></beans>";
+    let plan = plan_bytes(&[("activemq.xml", xml), ("names.properties", b"name=th\xe9")]);
+    let plan = plan.expect("planned");
+    assert_eq!(plan.definitions["queues"][0]["name"], "café.thé");
+}
+
+#[test]
+fn malformed_text_is_refused_only_in_a_configuration() {
+    let plan = plan_bytes(&[("elasticmq.conf", QUEUES.as_bytes()), ("data.db", b"\x80\xff")]);
+    assert_eq!(file_items(&plan.expect("planned")), [("file data.db", Outcome::Changed, false)]);
+    let error = plan_bytes(&[("elasticmq.conf", b"queues {}\n# caf\xe9")]).expect_err("refused");
+    assert!(error.to_string().contains("line 2 contains bytes that are not UTF-8"), "{error}");
+}
+
+#[test]
 fn a_copy_never_gets_the_files_of_the_planning_machine() {
     let disk = disk(&[("copy/sub/acl", ""), ("/etc/sub/acl", ""), ("/etc/passwords", "")]);
     let files = Files { disk: &disk, variables: [].into() };
-    let from = SourceFile::new("copy/main.conf".into(), b"");
+    let from = SourceFile::new("copy/main.conf".into(), "");
     assert_eq!(files.find("/etc/sub/acl", &from), Some("copy/sub/acl".into()));
     assert_eq!(files.find(r"C:\broker\sub\acl", &from), Some("copy/sub/acl".into()));
     assert_eq!(files.find("/etc/passwords", &from), None);
@@ -66,7 +91,7 @@ fn a_copy_never_gets_the_files_of_the_planning_machine() {
 fn an_installed_configuration_gets_the_files_that_it_names() {
     let disk = disk(&[("/etc/mosquitto/acl", ""), ("/srv/acl", "")]);
     let files = Files { disk: &disk, variables: [].into() };
-    let find = |from: &str| files.find("/srv/acl", &SourceFile::new(from.into(), b""));
+    let find = |from: &str| files.find("/srv/acl", &SourceFile::new(from.into(), ""));
     assert_eq!(find("/etc/mosquitto/mosquitto.conf"), Some("/srv/acl".into()));
     assert_eq!(find("/etc/mosquitto-copy/mosquitto.conf"), None);
     assert_eq!(find("/etc/mosquitto/../copy/mosquitto.conf"), None);

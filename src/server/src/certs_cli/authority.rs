@@ -147,9 +147,11 @@ impl Authority {
             path: path.display().to_string(),
             what: what.to_string(),
         };
-        let der = CertificateDer::from_pem_file(&certificate)
+        let pem =
+            isthmus_text::read_pem(&certificate).map_err(|error| failed(&certificate, &error))?;
+        let der = CertificateDer::from_pem_slice(&pem)
             .map_err(|error| failed(&certificate, &reason(&error)))?;
-        let pem = fs::read_to_string(&key).map_err(|error| failed(&key, &error))?;
+        let pem = isthmus_text::read_text(&key).map_err(|error| failed(&key, &error))?;
         let pair = KeyPair::from_pem(&pem).map_err(|error| failed(&key, &error))?;
         let (_, parsed) =
             X509Certificate::from_der(&der).map_err(|error| failed(&certificate, &error))?;

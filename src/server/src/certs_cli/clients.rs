@@ -224,7 +224,8 @@ fn serial_in(path: &Path, authority: &Authority) -> Result<Vec<u8>, CertsError> 
     if !fs::exists(path).unwrap_or(false) {
         return Err(unknown(&path.display().to_string(), authority));
     }
-    let der = CertificateDer::from_pem_file(path)
+    let pem = isthmus_text::read_pem(path).map_err(|error| CertsError::read(path, &error))?;
+    let der = CertificateDer::from_pem_slice(&pem)
         .map_err(|error| CertsError::read(path, &reason(&error)))?;
     let (_, certificate) =
         X509Certificate::from_der(&der).map_err(|error| CertsError::read(path, &error))?;

@@ -53,13 +53,16 @@ struct Names {
     file: Option<PathBuf>,
 }
 
+/// More than a million names.
+const NAMES_MIB_MAX: u64 = 256;
+
 impl Names {
     fn read(&self) -> Result<Vec<String>, CertsError> {
         let mut names = self.names.clone();
         if let Some(file) = &self.file {
             let text = match file.as_os_str() == "-" {
-                true => io::read_to_string(io::stdin()),
-                false => std::fs::read_to_string(file),
+                true => isthmus_text::read_from(&mut io::stdin(), NAMES_MIB_MAX),
+                false => isthmus_text::read_text(file),
             };
             let text = text.map_err(|source| CertsError::read(file, &source))?;
             let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use isthmus_broker::cluster::peer::PeerTls as Tls;
 use parking_lot::Mutex;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::ClusterError;
 use crate::config::{Cluster as ClusterConfig, Config, PeerTls};
+use crate::tls::pem_file::{all_in_pem, first_in_pem};
 use crate::tls::{self, Dated, Kind};
 
 /// The certificates of this node, and the files that they come from.
@@ -113,7 +114,7 @@ struct Read {
 fn read(cluster: &ClusterConfig) -> Result<Read, ClusterError> {
     let authorities = certificates("cluster.ca", &cluster.ca)?;
     let chain = certificates("cluster.certificate", &cluster.certificate)?;
-    let key = PrivateKeyDer::from_pem_file(&cluster.key)
+    let key = first_in_pem::<PrivateKeyDer<'static>>(&cluster.key)
         .map_err(|error| file("cluster.key", &cluster.key, "PRIVATE KEY", &error))?;
     let accepted = Tls::check(&authorities, &chain).map_err(ClusterError::Tls);
     let dates = [
@@ -128,8 +129,7 @@ fn certificates(
     key: &'static str,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, ClusterError> {
-    let read = CertificateDer::pem_file_iter(path)
-        .and_then(|items| items.collect::<Result<Vec<_>, _>>())
+    let read = all_in_pem::<CertificateDer<'static>>(path)
         .and_then(|items| if items.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(items) });
     read.map_err(|error| file(key, path, "CERTIFICATE", &error))
 }

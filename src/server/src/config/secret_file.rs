@@ -1,28 +1,20 @@
 //! Values in files, as Docker and Kubernetes mount secrets.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 /// The suffix of a variable that names a file with the value.
 pub(crate) const SUFFIX: &str = "_FILE";
 
-const BYTES_MAX: u64 = 64 << 10;
-
-/// The text in the file, without a byte order mark and final line breaks.
+/// The value in the file, which must not be empty.
 ///
 /// # Errors
 /// What is wrong with the file. The message never has its content.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let name = path.display();
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text))
-        .map_err(|error| format!("cannot read {name}: {error}"))?;
-    if text.len() as u64 > BYTES_MAX {
-        return Err(format!("{name} is larger than {} KiB", BYTES_MAX >> 10));
-    }
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    let text =
+        isthmus_text::read_secret(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+    // A repeated mark is not part of `cluster.token`, from which stored keys are derived.
+    match text.trim_start_matches('\u{feff}') {
         "" => Err(format!("{name} is empty")),
         value => Ok(value.to_owned()),
     }

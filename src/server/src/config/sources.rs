@@ -233,7 +233,7 @@ fn read_file(
         let origin = Origin::File(path.to_owned(), line);
         problems.push(Problem { origin, key: String::new(), message });
     };
-    let text = match planned.cloned().map_or_else(|| std::fs::read_to_string(path), Ok) {
+    let text = match planned.cloned().map_or_else(|| isthmus_text::read_text(path), Ok) {
         Ok(text) => text,
         Err(error) => return fail(None, format!("cannot be read: {error}")),
     };

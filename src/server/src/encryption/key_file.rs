@@ -8,7 +8,6 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Randomness, Secret};
-use isthmus_model::utf16_units;
 
 const BYTES_MAX: u64 = 64 << 10;
 
@@ -72,33 +71,23 @@ pub(super) fn read_text_file(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8, or UTF-16 as PowerShell writes it, and unifies line breaks.
-pub(super) fn decode(bytes: &[u8]) -> String {
-    let text = match utf16_units(bytes) {
-        Some(units) => String::from_utf16_lossy(&units),
-        None => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    // The zeros of UTF-16 without a mark, byte order marks of joined files, DOS's end of file.
-    let text = text.replace(['\0', '\u{feff}', '\u{200b}', '\u{1a}'], "");
-    text.replace("\r\n", "\n").replace('\r', "\n")
-}
-
 fn parse(bytes: &[u8]) -> Result<KeyFile, String> {
+    if bytes.len() == KEY_BYTES && !bytes.is_ascii() {
+        let what = "the file has 32 raw bytes, but a key is 64 hex digits; convert it with \
+                    `xxd -p -c 32`";
+        return Err(what.to_owned());
+    }
+    let text = isthmus_text::decode(bytes).map_err(|error| error.to_string())?;
+    // Pasting keys and joining files leave invisible characters, which must not lock the data.
+    let text = text.replace(['\0', '\u{feff}', '\u{200b}', '\u{1a}'], "").replace("\r\n", "\n");
     let mut keys = Vec::new();
-    for (number, line) in (1..).zip(decode(bytes).lines()) {
+    for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         let line = line.split('#').next().unwrap_or_default();
         // The `echo` of Windows keeps quotes.
         let line = line.trim().trim_matches(['"', '\'']);
         match of_hex(line) {
             Some(key) => keys.push(key),
             None if line.is_empty() => {}
-            None if bytes.len() == KEY_BYTES && !bytes.is_ascii() => {
-                return Err(
-                    "the file has 32 raw bytes, but a key is 64 hex digits; convert it with \
-                     `xxd -p -c 32`"
-                        .to_owned(),
-                );
-            }
             None => return Err(format!("line {number} {}", fault(line))),
         }
     }
@@ -146,7 +135,7 @@ mod tests {
         for text in [
             format!("{a}\n{b}"),
             format!("{a}\r{b}\r"),
-            format!("\u{feff}{a}\r\n{b}\r\n"),
+            format!("\u{feff}{a}\r\n\u{feff}{b}\r\n"),
             format!("# clé\n\n  {}\t# new\n\"{b}\" \n\n", a.to_uppercase()),
         ] {
             assert_eq!(names(&text), expected, "{text:?}");

@@ -13,7 +13,7 @@ use isthmus_outbound::{Connector, HttpClient, Network, Tls};
 use serde_json::{Value, json};
 
 use super::EncryptionError;
-use super::key_file::{decode, read_text_file};
+use super::key_file::read_text_file;
 use super::service::{RESPONSE_BYTES_MAX, excerpt, is_loopback, secret, unexpected};
 use crate::config::encryption::{self as config, vault_path};
 
@@ -135,7 +135,9 @@ impl Vault {
     fn token(&self) -> Result<HeaderValue, String> {
         let path = &self.settings.token_file;
         let bytes = read_text_file(path).map_err(|why| format!("{TOKEN_FILE}: {why}"))?;
-        let token = HeaderValue::from_str(decode(&bytes).trim()).ok();
+        let text = isthmus_text::decode(&bytes)
+            .map_err(|error| format!("{TOKEN_FILE}: {}: {error}", path.display()))?;
+        let token = HeaderValue::from_str(text.trim()).ok();
         let token = token.filter(|token| !token.is_empty());
         token.ok_or_else(|| format!("{TOKEN_FILE}: {} does not contain a token", path.display()))
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -19,6 +19,7 @@ use super::authorities::Authorities;
 use super::dates::{Dated, Kind};
 use super::identity::fingerprint;
 use super::legacy::Issuers;
+use super::pem_file::{all_in_pem, first_in_pem};
 use super::resolver::BySni;
 use super::revocation::Revocations;
 use super::stores;
@@ -143,8 +144,7 @@ fn client_verifier(
     let cas = Vec::from_iter(configured.iter().map(|(_, der)| der.clone()));
     let mut lists = Vec::new();
     for path in &config.crls.0 {
-        let read = CertificateRevocationListDer::pem_file_iter(path)
-            .and_then(|lists| lists.collect::<Result<Vec<_>, _>>());
+        let read = all_in_pem::<CertificateRevocationListDer<'static>>(path);
         let read = read.map_err(|e| unreadable("tls.crls", path, &e))?;
         if read.is_empty() {
             return Err(TlsError::new("tls.crls", path, "it contains no X509 CRL in PEM"));
@@ -191,7 +191,7 @@ pub(super) fn certificates_or_none(
     key: &'static str,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    if std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty()) {
+    if isthmus_text::read_pem(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty()) {
         return Ok(Vec::new());
     }
     certificates(key, path)
@@ -201,9 +201,8 @@ pub(super) fn certificates(
     key: &'static str,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path)
-        .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>())
-        .map_err(|e| unreadable(key, path, &e))?;
+    let read =
+        all_in_pem::<CertificateDer<'static>>(path).map_err(|e| unreadable(key, path, &e))?;
     if read.is_empty() {
         return Err(TlsError::new(key, path, "it contains no CERTIFICATE in PEM"));
     }
@@ -229,7 +228,7 @@ fn certified_key(
     warn_of_mode(key);
     let private = match stores::identity(config, "tls.key", key)? {
         Some(identity) => PrivateKeyDer::Pkcs8(identity.key.into()),
-        None => PrivateKeyDer::from_pem_file(key).map_err(|e| match e {
+        None => first_in_pem(key).map_err(|e| match e {
             pem::Error::NoItemsFound => {
                 TlsError::new("tls.key", key, "it contains no unencrypted PRIVATE KEY in PEM")
             }

@@ -17,6 +17,7 @@ mod identity;
 mod legacy;
 mod lockouts;
 mod name;
+pub(crate) mod pem_file;
 mod reload;
 mod resolver;
 mod revocation;

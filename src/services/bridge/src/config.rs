@@ -49,8 +49,7 @@ impl Secret {
     fn read(&self) -> Result<String, String> {
         match (&self.value, &self.file, &self.env) {
             (Some(value), None, None) => Ok(value.clone()),
-            (None, Some(path), None) => std::fs::read_to_string(path)
-                .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+            (None, Some(path), None) => isthmus_text::read_secret(path)
                 .map_err(|error| format!("cannot read {}: {error}", path.display())),
             (None, None, Some(name)) => {
                 std::env::var(name).map_err(|_| format!("{name} is not set in the environment"))

@@ -113,8 +113,8 @@ impl Config {
         let Some(path) = &self.client_secret_file else { return Ok(self.client_secret.clone()) };
         let failed =
             |why: String| invalid("client_secret_file", format!("{}: {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        match text.trim_start_matches('\u{feff}').trim() {
+        let text = isthmus_text::read_secret(path).map_err(|error| failed(error.to_string()))?;
+        match text.trim() {
             "" => Err(failed("the file is empty".to_owned())),
             secret => Ok(Some(secret.to_owned())),
         }

@@ -1,50 +1,35 @@
-//! Reads MessagePack (<https://github.com/msgpack/msgpack/blob/master/spec.md>).
+//! Reads MessagePack one item at a time, so that the caller limits depth and size.
 
-use bytes::Buf;
+use rmp::Marker::*;
+use rmp::{Marker, decode};
 
 use super::json::Item;
 
 pub(super) fn item<'b>(input: &mut &'b [u8]) -> Option<Item<'b>> {
-    let marker = input.try_get_u8().ok()?;
-    // The length or value. In each family of markers, its width doubles from one to the next.
-    let number = match marker {
-        0x00..=0x7f => marker.into(),
-        0x80..=0x9f => (marker & 0x0f).into(),
-        0xa0..=0xbf => (marker & 0x1f).into(),
-        0xc4..=0xc6 => input.try_get_uint(1 << (marker - 0xc4)).ok()?,
-        0xc7..=0xc9 => input.try_get_uint(1 << (marker - 0xc7)).ok()?,
-        0xcc..=0xd3 => input.try_get_uint(1 << (marker & 3)).ok()?,
-        0xd4..=0xd8 => 1 << (marker - 0xd4),
-        0xd9..=0xdb => input.try_get_uint(1 << (marker - 0xd9)).ok()?,
-        0xdc..=0xdf => input.try_get_uint(2 << (marker & 1)).ok()?,
-        _ => 0_u64,
-    };
-    Some(match marker {
-        0x00..=0x7f | 0xcc..=0xcf => Item::Integer(number.into()),
-        0x80..=0x8f | 0xde | 0xdf => Item::Map(Some(number)),
-        0x90..=0x9f | 0xdc | 0xdd => Item::Array(Some(number)),
-        0xa0..=0xbf | 0xd9..=0xdb => {
-            Item::Text(std::str::from_utf8(take(input, number)?).ok()?.into())
+    Some(match Marker::from_u8(*input.first()?) {
+        Null => decode::read_nil(input).map(|()| Item::Null).ok()?,
+        True | False => Item::Bool(decode::read_bool(input).ok()?),
+        FixPos(_) | U8 | U16 | U32 | U64 | FixNeg(_) | I8 | I16 | I32 | I64 => {
+            Item::Integer(decode::read_int(input).ok()?)
         }
-        0xc0 => Item::Null,
-        0xc1 => return None,
-        0xc2 | 0xc3 => Item::Bool(marker == 0xc3),
-        0xc4..=0xc6 => Item::Binary(take(input, number)?.into()),
-        0xc7..=0xc9 | 0xd4..=0xd8 => {
-            Item::Extension(input.try_get_i8().ok()?, take(input, number)?)
+        F32 => Item::Float(decode::read_f32(input).ok()?.into()),
+        F64 => Item::Float(decode::read_f64(input).ok()?),
+        FixStr(_) | Str8 | Str16 | Str32 => {
+            let length = decode::read_str_len(input).ok()? as usize;
+            Item::Text(str::from_utf8(input.split_off(..length)?).ok()?.into())
         }
-        0xca => Item::Float(input.try_get_f32().ok()?.into()),
-        0xcb => Item::Float(input.try_get_f64().ok()?),
-        0xd0 => Item::Integer((number as i8).into()),
-        0xd1 => Item::Integer((number as i16).into()),
-        0xd2 => Item::Integer((number as i32).into()),
-        0xd3 => Item::Integer((number as i64).into()),
-        0xe0..=0xff => Item::Integer((marker as i8).into()),
+        Bin8 | Bin16 | Bin32 => {
+            let length = decode::read_bin_len(input).ok()? as usize;
+            Item::Binary(input.split_off(..length)?.into())
+        }
+        FixArray(_) | Array16 | Array32 => {
+            Item::Array(Some(decode::read_array_len(input).ok()?.into()))
+        }
+        FixMap(_) | Map16 | Map32 => Item::Map(Some(decode::read_map_len(input).ok()?.into())),
+        FixExt1 | FixExt2 | FixExt4 | FixExt8 | FixExt16 | Ext8 | Ext16 | Ext32 => {
+            let extension = decode::read_ext_meta(input).ok()?;
+            Item::Extension(extension.typeid, input.split_off(..extension.size as usize)?)
+        }
+        Reserved => return None,
     })
-}
-
-fn take<'b>(input: &mut &'b [u8], length: u64) -> Option<&'b [u8]> {
-    let (taken, rest) = input.split_at_checked(length.try_into().ok()?)?;
-    *input = rest;
-    Some(taken)
 }

@@ -74,7 +74,7 @@ pub(super) fn is_plan(path: &Path) -> bool {
 /// The settings and definitions, as the operator may have edited them.
 pub(super) fn read(folder: &Path) -> Result<Plan, ManageError> {
     let path = folder.join(SETTINGS);
-    let text = fs::read_to_string(&path).map_err(|error| failed(&path, &error))?;
+    let text = isthmus_text::read_text(&path).map_err(|error| failed(&path, &error))?;
     // The parser's error would quote the line, which may have a secret.
     let mut settings: toml::Table =
         text.parse().map_err(|_| invalid(&path, "not valid TOML; `isthmus check` shows where"))?;

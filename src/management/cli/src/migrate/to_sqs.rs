@@ -32,8 +32,9 @@ fn usage(text: &str) -> ManageError {
 }
 
 fn read(path: &str, vhost: &str) -> Result<BTreeMap<String, Destination>, ManageError> {
-    let bytes = std::fs::read(path).map_err(|error| failed(Path::new(path), &error))?;
-    let file: MovesFile = serde_json::from_slice(&bytes).map_err(|error| {
+    let text = isthmus_text::read_text(Path::new(path))
+        .map_err(|error| failed(Path::new(path), &error))?;
+    let file: MovesFile = serde_json::from_str(&text).map_err(|error| {
         usage(&format!("{path}: {error}; write it with `tofu output -json moves`"))
     })?;
     if file.vhost != vhost {

@@ -104,8 +104,8 @@ impl Settings {
 
 fn read_policy(file: &Path) -> Result<String, ManageError> {
     let error = |what: String| ManageError::File { path: file.display().to_string(), what };
-    let text = std::fs::read_to_string(file).map_err(|why| error(why.to_string()))?;
-    match text.trim_start_matches('\u{feff}').trim() {
+    let text = isthmus_text::read_text(file).map_err(|why| error(why.to_string()))?;
+    match text.trim() {
         // The API would take that for removing the policy.
         "" => Err(error("it is empty; to remove the policy, use --access-policy none".to_owned())),
         text => Ok(text.to_owned()),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::failure::{Code, Failure, found};
 use super::{Context, non_empty, path};
-use crate::api_client::{ApiClient, ApiError, password_from_terminal};
+use crate::api_client::{ApiClient, ApiError, password_from_stdin, password_from_terminal};
 use crate::{complain, say};
 
 #[derive(Subcommand)]
@@ -159,7 +159,12 @@ fn given_or_read(password: Option<String>) -> Result<String, Failure> {
     let read = match password {
         Some(password) => return Ok(password),
         None if io::stdin().is_terminal() => password_from_terminal("Password").ok(),
-        None => io::stdin().lines().next().and_then(Result::ok),
+        None => match password_from_stdin() {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(Code::Data.with(format!("standard input: {error}")));
+            }
+            read => read.ok(),
+        },
     };
     read.filter(|password| !password.is_empty())
         .ok_or_else(|| Code::Data.with("give the password as an argument or on standard input"))

@@ -1,7 +1,7 @@
 //! RabbitMQ's `enabled_plugins`, which selects the listeners of a container's next start.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
@@ -24,9 +24,9 @@ pub(super) fn update(
         }
     }
     let failed = |error| Code::Software.with(format!("{}: {error}", path.display()));
-    let (before, exists) = match fs::read(path) {
-        Ok(bytes) => {
-            let listed = listed_plugins(&SourceFile::new(path.to_owned(), &bytes));
+    let (before, exists) = match isthmus_text::read_text(path) {
+        Ok(text) => {
+            let listed = listed_plugins(&SourceFile::new(path.to_owned(), &text));
             (BTreeSet::from_iter(listed.map_err(|error| Code::Software.with(error))?), true)
         }
         Err(error) if error.kind() == ErrorKind::NotFound => (BTreeSet::new(), false),

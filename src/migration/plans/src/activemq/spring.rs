@@ -29,7 +29,8 @@ pub(super) fn placeholders<'a>(
                 let is_default = name == "credentials.properties";
                 let (outcome, detail) = match load::find(named, &node.file, files) {
                     Some(path) => {
-                        let properties = load::properties(&files.read(&path)?)?.into_iter();
+                        let properties =
+                            load::properties(&files.read_properties(&path)?)?.into_iter();
                         placeholders.properties.extend(properties.map(|it| (it.key, it.value)));
                         (Outcome::Same, "Its values were used for placeholders.")
                     }

@@ -70,7 +70,7 @@ fn has_custom_code(core: &Node, plan: &mut Plan) -> bool {
 /// Reports the entries of `broker.properties`, and returns whether one of them concerns security.
 fn is_overridden(core: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<bool, Error> {
     let Some(path) = files.find("broker.properties", &core.file) else { return Ok(false) };
-    let file = files.read(&path)?;
+    let file = files.read_properties(&path)?;
     let mut is_overridden = false;
     for property in load::properties(&file)? {
         let mut detail = "It was not imported. Move it to broker.xml, and plan again.".to_owned();

@@ -205,7 +205,7 @@ impl UserFiles<'_> {
             let detail = "The file was not found. Put it beside this one, and plan again.";
             plan.note(Outcome::Manual, self.origin.clone(), load::file_name(name), detail);
         }
-        path.map(|path| self.files.read(&path)).transpose()
+        path.map(|path| self.files.read_properties(&path)).transpose()
     }
 
     pub(crate) fn read(&self, names: [&str; 2], plan: &mut Plan) -> Result<Vec<User>, Error> {
@@ -263,7 +263,7 @@ impl UserFiles<'_> {
 }
 
 fn password(entry: &str) -> Login {
-    match PasswordFile::Properties.read(entry.as_bytes()).map(|mut users| users.pop()) {
+    match PasswordFile::Properties.read(entry).map(|mut users| users.pop()) {
         Ok(Some((_, password))) => Login::Password(password),
         Ok(None) => Login::Unknown("the password is missing".to_owned()),
         Err(errors) => Login::Unknown(errors.into_iter().map(|error| error.what).collect()),

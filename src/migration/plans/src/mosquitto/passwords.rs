@@ -16,7 +16,7 @@ pub(super) fn read(file: &SourceFile, plan: &mut Plan) -> Passwords {
     let mut passwords = Passwords::new();
     for (line, number) in file.text.lines().zip(1..) {
         let origin = file.line(number);
-        match PasswordFile::Mosquitto.read(line.as_bytes()).map(|mut users| users.pop()) {
+        match PasswordFile::Mosquitto.read(line).map(|mut users| users.pop()) {
             Ok(Some((name, FilePassword::Hash(hash)))) => {
                 if let Some((earlier, _)) = passwords.insert(name.clone(), (origin, hash)) {
                     let detail = format!("is overridden by line {number}");

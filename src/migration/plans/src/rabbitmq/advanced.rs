@@ -58,7 +58,7 @@ struct Reader<'a> {
 /// Fills in the placeholders of a file of Erlang terms.
 pub(super) fn filled(file: &SourceFile, files: &Files<'_>) -> SourceFile {
     let quote = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    SourceFile::new(file.path.clone(), Syntax::Bracketed.fill(&file.text, files, quote).as_bytes())
+    SourceFile::new(file.path.clone(), &Syntax::Bracketed.fill(&file.text, files, quote))
 }
 
 /// The list that such a file consists of.

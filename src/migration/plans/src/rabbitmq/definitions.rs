@@ -121,8 +121,7 @@ pub(super) fn read(
         quoted[1..quoted.len() - 1].to_owned()
     };
     let text = Syntax::Bracketed.fill(&file.text, files, quote);
-    let mut objects =
-        split(Objects::read(&SourceFile::new(file.path.clone(), text.as_bytes()))?, plan);
+    let mut objects = split(Objects::read(&SourceFile::new(file.path.clone(), &text))?, plan);
     for object in &mut objects {
         let is_secret = ["users", "parameters"].contains(&object.section);
         let Some(problem) = Syntax::Bracketed.unresolved(&object.value.to_string(), is_secret)

@@ -74,8 +74,9 @@ pub fn plan_installed(folder: &Path, files: &Files<'_>) -> Result<Plan, Error> {
                       either; to import it, set ISTHMUS__DEFINITIONS__FILE";
         plan.advise(Origin::whole(path.display()), "definitions", detail);
     }
-    if let Ok(script) = files.read(&folder.join("rabbitmq-env.conf")) {
-        note_script(&script, &mut plan);
+    let script = folder.join("rabbitmq-env.conf");
+    if let Ok(bytes) = files.disk.read(&script) {
+        note_script(&SourceFile::decode(&script, &bytes)?, &mut plan);
     }
     let origin = source.origin.clone();
     translate(source, &mut plan)?;
@@ -110,7 +111,7 @@ fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>,
         (!is_optional).then(|| files.read(path)).transpose()
     };
     // Relative paths in the settings are looked up beside the first file.
-    let mut all = vec![(Format::Conf, SourceFile::new(folder.to_owned().join("."), b""))];
+    let mut all = vec![(Format::Conf, SourceFile::new(folder.to_owned().join("."), ""))];
     let stem = path(CONFIG_FILE, "rabbitmq");
     let is_erlang = |path: &Path| path.extension().is_some_and(|it| it == "config");
     let mut mains = [stem.clone(), stem.with_added_extension("config")].into_iter();
@@ -143,7 +144,7 @@ fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>,
     let plugins = read(PLUGINS_FILE, &path(PLUGINS_FILE, "enabled_plugins"))?;
     all.push((
         Format::Plugins,
-        plugins.unwrap_or_else(|| SourceFile::new(PLUGINS_FILE.into(), b"[].")),
+        plugins.unwrap_or_else(|| SourceFile::new(PLUGINS_FILE.into(), "[].")),
     ));
     Ok(all)
 }
@@ -169,11 +170,11 @@ pub(super) fn follow_variables(
     plan: &mut Plan,
 ) -> Result<(), Error> {
     if let Some(arguments) = variable(files, ERLANG_ARGUMENTS) {
-        let file = SourceFile::new(ERLANG_ARGUMENTS.into(), as_terms(arguments).as_bytes());
+        let file = SourceFile::new(ERLANG_ARGUMENTS.into(), &as_terms(arguments));
         advanced::read(&file, files, source, plan)?;
     }
     let mut set = |name: &str, replaced: &str, key: &str, value: &str| {
-        source.replace(&[replaced.to_owned()], &SourceFile::new(name.into(), b""));
+        source.replace(&[replaced.to_owned()], &SourceFile::new(name.into(), ""));
         source.entries.push(Entry::literal(key, value, Origin::whole(name)));
     };
     for (name, key) in DEFAULT_USER {

@@ -85,9 +85,9 @@ fn roots(address: &Address) -> Result<Vec<Certificate<'static>>, String> {
         let system = rustls_native_certs::load_native_certs().certs;
         return Ok(system.iter().map(|der| Certificate::from_der(der).to_owned()).collect());
     };
-    let pem = std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
-    let certificates = parse_pem(pem).filter_map(|item| match item {
+    let pem =
+        isthmus_text::read_pem(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+    let certificates = parse_pem(&pem).filter_map(|item| match item {
         Ok(PemItem::Certificate(certificate)) => Some(certificate),
         _ => None,
     });

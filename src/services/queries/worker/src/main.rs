@@ -68,8 +68,7 @@ fn main() -> ExitCode {
 
 fn settings(arguments: Arguments) -> Result<Settings, String> {
     let password = match &arguments.password_file {
-        Some(path) => std::fs::read_to_string(path)
-            .map(|text| text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
+        Some(path) => isthmus_text::read_secret(path)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?,
         None => std::env::var("ISTHMUS_SQL_PASSWORD")
             .map_err(|_| "set ISTHMUS_SQL_PASSWORD, or use --password-file")?,

@@ -28,14 +28,17 @@ impl Files {
         let mut places = Vec::new();
         let mut read = |variable: &str, default: &str| {
             let path = expand_home(network, network.variable(variable).unwrap_or(default));
-            let bytes = std::fs::read(&path);
-            places.push(match &bytes {
+            let text = isthmus_text::read_text(&path);
+            places.push(match &text {
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    return Err(format!("{}, {error}", path.display()));
+                }
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     format!("{} ({error})", path.display())
                 }
                 _ => path.display().to_string(),
             });
-            let sections = parse(&String::from_utf8_lossy(&bytes.unwrap_or_default()));
+            let sections = parse(&text.unwrap_or_default());
             sections.map_err(|problem| format!("{}, {problem}", path.display()))
         };
         let config = read("AWS_CONFIG_FILE", "~/.aws/config")?;
@@ -81,13 +84,13 @@ pub(super) fn expand_home(network: &Network, path: &str) -> PathBuf {
     expanded.unwrap_or_else(|| path.into())
 }
 
-/// Python's `configparser`, except that a byte order mark and repeated sections are accepted. Errors
-/// do not quote the line, which may hold a key.
+/// Python's `configparser`, except that repeated sections are accepted. Errors do not quote the
+/// line, which may hold a key.
 pub fn parse(text: &str) -> Result<BTreeMap<String, Section>, String> {
     let mut sections = BTreeMap::<String, Section>::new();
     // The current header, and the last key with its indentation.
     let (mut header, mut last) = (None, None::<(String, usize)>);
-    for (index, raw) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (index, raw) in text.lines().enumerate() {
         let (line, indent) = (raw.trim(), raw.len() - raw.trim_start().len());
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
@@ -125,8 +128,7 @@ mod tests {
 
     #[test]
     fn reads_what_windows_editors_save_and_nested_keys() {
-        let text =
-            "\u{feff}[a b] ; note\r\n  Key: x = #y\r\n# comment\r\n  sts =\r\n    url = u\r\n[c]";
+        let text = "[a b] ; note\r\n  Key: x = #y\r\n# comment\r\n  sts =\r\n    url = u\r\n[c]";
         let sections = parse(text).expect("valid");
         let keys: Vec<_> = sections["a b"].iter().map(|(k, v)| format!("{k}={v}")).collect();
         assert_eq!(keys, ["key=x = #y", "sts=", "sts.url=u"]);

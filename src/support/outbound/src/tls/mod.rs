@@ -156,7 +156,7 @@ pub(crate) fn advice(error: &io::Error) -> &'static str {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|error| unusable(path, error))
+    isthmus_text::read_pem(path).map_err(|error| unusable(path, error))
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {

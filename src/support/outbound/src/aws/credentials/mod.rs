@@ -195,7 +195,7 @@ fn timestamp(text: &str) -> Result<Timestamp> {
 
 /// A token, without the line break that editors add.
 fn read_token(path: &str) -> Result<String> {
-    let text = std::fs::read_to_string(path);
+    let text = isthmus_text::read_secret(path.as_ref());
     Ok(text.map_err(|error| format!("cannot read the token {path}: {error}"))?.trim().to_owned())
 }
 
