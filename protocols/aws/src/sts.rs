@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use isthmus_iam::{Key, Kind, Policy, Principal, Role, is_account, is_name};
+use jiff::Timestamp;
 
 use crate::common::access::{Target, unsigned};
 use crate::common::answer::{Answer, XmlStyle};
@@ -13,7 +14,6 @@ use crate::common::error::{Code, Error};
 use crate::common::protocol::Protocol;
 use crate::common::service::{Operation, Service, invalid_action};
 use crate::common::session::{Assumed, Grant, Session};
-use crate::common::signature::iso;
 use crate::common::value::Fields;
 
 /// STS's row in the table of services.
@@ -98,10 +98,7 @@ fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<A
     let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed, via };
     let session = Session::issue(&*call.connection.shared.keys, grant)
         .ok_or_else(|| Error::new(Code::InternalFailure, "Cannot generate random numbers."))?;
-    let mut expiration = iso(expires_s);
-    for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
-        expiration.insert(at, separator);
-    }
+    let expiration = Timestamp::from_second(expires_s).unwrap_or_default().to_string();
     let mut answer = Answer::new(call.protocol, SERVICE.xml, call.operation, 1_024);
     answer.object("Credentials", |answer| {
         answer.text("AccessKeyId", &session.id);

@@ -3,6 +3,8 @@
 use std::ops::Add;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::civil::{DateTime, date};
+
 /// Nanoseconds on some clock that never goes back. Which clock is the caller's business: the
 /// sessions and the dispatcher see the node's monotonic time, the ledger sees log time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +41,12 @@ pub fn now_ms() -> u64 {
     unix_ms(SystemTime::now())
 }
 
+/// The date and time in UTC, for display. A time after the year 9999 reads as the end of that year.
+pub fn utc(unix_ms: u64) -> DateTime {
+    // A `Timestamp` cannot hold the common end date 9999-12-31.
+    date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_millis(unix_ms))
+}
+
 /// Exponential backoff without jitter: `first`, doubled for each earlier failure, up to `max`.
 pub fn backoff(first: Duration, failures: u32, max: Duration) -> Duration {
     first.saturating_mul(2_u32.saturating_pow(failures)).min(max)
@@ -49,5 +57,21 @@ impl Add<Duration> for Time {
 
     fn add(self, d: Duration) -> Time {
         Time(self.0.saturating_add(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unix_time_has_a_date() {
+        for (ms, expected) in [
+            (0, "1970-01-01T00:00:00.000"),
+            (253_402_214_400_010, "9999-12-31T00:00:00.010"),
+            (u64::MAX, "9999-12-31T23:59:59.999"),
+        ] {
+            assert_eq!(format!("{:.3}", utc(ms)), expected);
+        }
     }
 }

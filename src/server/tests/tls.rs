@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::program::{Program, isthmus};
 use rcgen::{
@@ -65,16 +65,16 @@ impl Authority {
 
     /// Makes crl.pem, which revokes certificate `serial`.
     fn revoke(&self, serial: u64) {
-        let now = time::OffsetDateTime::now_utc();
+        let now = SystemTime::now();
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(serial),
-            revocation_time: now,
+            revocation_time: now.into(),
             reason_code: None,
             invalidity_date: None,
         };
         let list = CertificateRevocationListParams {
-            this_update: now - time::Duration::hours(1),
-            next_update: now + time::Duration::days(1),
+            this_update: (now - Duration::from_hours(1)).into(),
+            next_update: (now + Duration::from_hours(24)).into(),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: None,
             revoked_certs: vec![revoked],

@@ -142,9 +142,8 @@ fn signed(service: Service, parameters: &[(&str, &str)]) -> String {
     for (name, value) in parameters {
         body += &format!("&{name}={}", hex("%", value.as_bytes()));
     }
-    let now = time::OffsetDateTime::from(wall_clock());
-    let date = format!("{}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
-    let time = format!("{date}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+    let now = isthmus_model::utc(isthmus_model::unix_ms(wall_clock()));
+    let (date, time) = (now.strftime("%Y%m%d"), now.strftime("%Y%m%dT%H%M%SZ"));
     let scope = format!("{date}/{REGION}/{service}/aws4_request");
     let hash = |text: &str| hex("", digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
     let canonical =

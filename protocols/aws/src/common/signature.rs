@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use aws_lc_rs::{digest, hmac};
-use time::{Date, Month, OffsetDateTime};
+use jiff::Timestamp;
+use jiff::civil::{Date, date};
 
 use crate::common::answer::write_hex;
 use crate::common::error::{Code, Error};
@@ -473,7 +474,8 @@ fn bytes_of(digits: &str) -> Option<[u8; 32]> {
     Some(std::array::from_fn(|at| value(2 * at) << 4 | value(2 * at + 1)))
 }
 
-/// Seconds since 1970 of a time like `20150830T123600Z`.
+/// Seconds since 1970 of a time like `20150830T123600Z`. Every request has one, so no format string
+/// is interpreted.
 fn unix_time(text: &str) -> Option<i64> {
     let bytes = text.as_bytes();
     if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
@@ -486,18 +488,15 @@ fn unix_time(text: &str) -> Option<i64> {
     if !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    // Counted from the first of the month, because `time` refuses leap seconds.
-    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-    let first = Date::from_calendar_date(year.cast_signed(), month, 1).ok()?;
+    // Counted from the first of the month, because jiff has no leap seconds.
+    let first = Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
     let offset_s = (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second;
-    Some(first.midnight().assume_utc().unix_timestamp() + i64::from(offset_s))
+    Some(first.duration_since(const { date(1970, 1, 1) }).as_secs() + i64::from(offset_s))
 }
 
 /// The time as clients write it.
-pub(crate) fn iso(unix_s: i64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp(unix_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
-    format!("{year:04}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
+fn iso(unix_s: i64) -> String {
+    Timestamp::from_second(unix_s).unwrap_or_default().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 #[cfg(test)]

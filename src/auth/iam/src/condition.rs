@@ -3,10 +3,9 @@
 use std::cmp::Ordering;
 
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Iso8601;
 
 use crate::deployment::Network;
+use crate::iso8601;
 use crate::json::each;
 use crate::key::{Selector, Type};
 use crate::pattern::{ArnPattern, Pattern, Syntax, arn};
@@ -97,12 +96,7 @@ fn number(text: &str) -> Option<f64> {
 
 /// Seconds since 1970, given as such or as a year, a month, a day or a time.
 fn date(text: &str) -> Option<f64> {
-    if let Some(seconds) = number(text).filter(|_| text.len() != 4) {
-        return Some(seconds);
-    }
-    let read = |rest| OffsetDateTime::parse(&format!("{text}{rest}"), &Iso8601::PARSING).ok();
-    let time = ["", "T00:00Z", "-01T00:00Z", "-01-01T00:00Z"].into_iter().find_map(read)?;
-    Some(time.unix_timestamp() as f64)
+    number(text).filter(|_| text.len() != 4).or_else(|| Some(iso8601::unix_seconds(text)? as f64))
 }
 
 /// The comparison with one value.

@@ -11,6 +11,7 @@ mod action;
 mod condition;
 mod decision;
 mod deployment;
+mod iso8601;
 mod json;
 mod key;
 mod pattern;

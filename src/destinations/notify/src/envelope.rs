@@ -1,9 +1,10 @@
 //! The JSON documents of SNS, laid out as Amazon does.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
+use jiff::civil::date;
 use serde_json::{Value, json};
-use time::{Duration, OffsetDateTime};
 
 use crate::{Digest, Failure, SignatureVersion, Signer};
 
@@ -237,10 +238,8 @@ fn quote(out: &mut String, mut text: &str) {
 
 /// A time as SNS writes it.
 pub fn timestamp(unix_ms: u64) -> String {
-    let since = Duration::milliseconds(i64::try_from(unix_ms).unwrap_or(i64::MAX));
-    let at = OffsetDateTime::UNIX_EPOCH.saturating_add(since);
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
+    let at = date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_millis(unix_ms));
+    format!("{at:.3}Z")
 }
 
 #[cfg(test)]

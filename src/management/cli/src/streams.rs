@@ -2,8 +2,6 @@
 
 mod retention;
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
 use isthmus_api::connections::Consumer;
 use isthmus_api::field;
@@ -15,6 +13,7 @@ use isthmus_api::streams::{
 };
 use isthmus_api::units::{ByteSize, TimeSpan};
 use isthmus_model::stream::{MAX_AGE, SEGMENT_BYTES, Start, parse_age};
+use isthmus_model::utc;
 use serde_json::Value;
 
 use super::messages::{self, BODIES_BYTES_MAX};
@@ -256,9 +255,7 @@ fn list_super(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
 
 /// A time in milliseconds since 1970, in the form that `--from` and `--to` accept.
 pub(super) fn time_text(ms: u64) -> String {
-    let at = time::OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms);
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
+    format!("{:.3}Z", utc(ms))
 }
 
 fn show(broker: &Broker, vhost: &str, mut stream: Reply<Stream>) -> Result<(), ManageError> {

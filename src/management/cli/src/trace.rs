@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use isthmus_api::traces::{MessageEvent, MessageEventKind as Kind, TraceEnd, TraceLine};
+use isthmus_model::utc;
 
 use super::table::cell;
 use super::{Broker, ManageError, Target};
@@ -202,9 +203,7 @@ fn queues(event: &MessageEvent) -> String {
 
 /// The time of the day, in UTC.
 fn time(timestamp_ms: u64) -> String {
-    let ms = timestamp_ms % 86_400_000;
-    let (seconds, ms) = (ms / 1000, ms % 1000);
-    format!("{:02}:{:02}:{:02}.{ms:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+    format!("{:.3}", utc(timestamp_ms).time())
 }
 
 #[cfg(test)]

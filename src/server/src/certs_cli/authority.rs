@@ -6,16 +6,17 @@ use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use isthmus_cli::units::days_in;
+use isthmus_model::unix_ms;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use time::{Duration, OffsetDateTime};
 use x509_parser::prelude::{CertificateRevocationList, FromDer, ParsedExtension, X509Certificate};
 
 use super::{CertsError, Directory, say};
@@ -99,7 +100,7 @@ pub(super) struct Authority {
     dir: PathBuf,
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
-    until: OffsetDateTime,
+    until: SystemTime,
 }
 
 /// A certificate that was issued to a client.
@@ -107,7 +108,7 @@ pub(super) struct Authority {
 pub(super) struct Issued {
     /// In hexadecimal digits.
     pub(super) serial: String,
-    pub(super) until: OffsetDateTime,
+    pub(super) until: SystemTime,
     pub(super) name: String,
 }
 
@@ -133,7 +134,7 @@ impl Authority {
         let authority = Authority {
             dir: dir.to_owned(),
             certificate: made.der().clone(),
-            until: params.not_after,
+            until: params.not_after.into(),
             issuer: Issuer::new(params, key),
         };
         authority.write_list(Vec::new(), 1, days)?;
@@ -158,7 +159,7 @@ impl Authority {
         if parsed.public_key().subject_public_key.data != pair.public_key_raw() {
             return Err(failed(&key, &"it is not the key of ca.pem"));
         }
-        let until = parsed.validity().not_after.to_datetime();
+        let until = parsed.validity().not_after.to_datetime().into();
         let issuer = Issuer::from_ca_cert_der(&der, pair)?;
         Ok(Authority { dir: dir.to_owned(), certificate: der, issuer, until })
     }
@@ -173,7 +174,7 @@ impl Authority {
         mut params: CertificateParams,
         key: &KeyPair,
     ) -> Result<String, CertsError> {
-        params.not_after = params.not_after.min(self.until);
+        params.not_after = params.not_after.min(self.until.into());
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(key, &self.issuer)?.pem())
     }
@@ -198,7 +199,7 @@ impl Authority {
         let parse = |line: &str| {
             let (serial, rest) = line.split_once('\t')?;
             let (until, name) = rest.split_once('\t')?;
-            let until = OffsetDateTime::from_unix_timestamp(until.parse().ok()?).ok()?;
+            let until = UNIX_EPOCH.checked_add(Duration::from_secs(until.parse().ok()?))?;
             Some(Issued { serial: serial.to_owned(), until, name: name.to_owned() })
         };
         let lines = text.lines().enumerate().map(|(at, line)| {
@@ -214,7 +215,7 @@ impl Authority {
         let failed = |source| CertsError::Write { path: path.display().to_string(), source };
         let lines = new
             .iter()
-            .map(|one| format!("{}\t{}\t{}\n", one.serial, one.until.unix_timestamp(), one.name));
+            .map(|one| format!("{}\t{}\t{}\n", one.serial, unix_ms(one.until) / 1000, one.name));
         let lines: String = lines.collect();
         let mut file = OpenOptions::new().append(true).create(true).open(&path).map_err(failed)?;
         file.write_all(lines.as_bytes()).map_err(failed)
@@ -229,12 +230,12 @@ impl Authority {
     /// Writes the revocation list again, with `serials` on it, and due for renewal after `days`.
     pub(super) fn revoke(&self, serials: &[Vec<u8>], days: i64) -> Result<(), CertsError> {
         let (mut revoked, number) = self.read_list()?;
-        let now = OffsetDateTime::now_utc();
+        let now = SystemTime::now();
         for serial in serials {
             if revoked.iter().all(|one| hex(one.serial_number.as_ref()) != hex(serial)) {
                 revoked.push(RevokedCertParams {
                     serial_number: SerialNumber::from_slice(serial),
-                    revocation_time: now,
+                    revocation_time: now.into(),
                     reason_code: None,
                     invalidity_date: None,
                 });
@@ -282,10 +283,10 @@ impl Authority {
         number: u64,
         days: i64,
     ) -> Result<(), CertsError> {
-        let now = OffsetDateTime::now_utc();
+        let now = SystemTime::now();
         let list = CertificateRevocationListParams {
-            this_update: now,
-            next_update: now + Duration::days(days),
+            this_update: now.into(),
+            next_update: days_after(now, days).into(),
             crl_number: SerialNumber::from(number),
             issuing_distribution_point: None,
             revoked_certs,
@@ -299,10 +300,14 @@ impl Authority {
 pub(super) fn subject(params: &mut CertificateParams, common_name: &str, days: i64) {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
-    let now = OffsetDateTime::now_utc();
+    let now = SystemTime::now();
     // So that machines whose clock is a little behind accept it at once.
-    params.not_before = now - Duration::hours(1);
-    params.not_after = now + Duration::days(days);
+    params.not_before = (now - Duration::from_hours(1)).into();
+    params.not_after = days_after(now, days).into();
+}
+
+pub(super) fn days_after(time: SystemTime, days: i64) -> SystemTime {
+    time + Duration::from_hours(24 * days.unsigned_abs())
 }
 
 /// Writes a file that has the right mode from the beginning, and is complete at any time.

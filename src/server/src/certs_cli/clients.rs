@@ -3,16 +3,17 @@
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use clap::Args;
 use isthmus_cli::units::days_in;
+use isthmus_model::{unix_ms, utc};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SerialNumber};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use time::{Duration, OffsetDateTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::authority::{Authority, Issued, hex, reason, subject, write};
+use super::authority::{Authority, Issued, days_after, hex, reason, subject, write};
 use super::{CertsError, Directory, Names, say};
 
 /// Where the files of clients are, below the authority's directory.
@@ -109,7 +110,7 @@ pub(super) fn renew(args: &RenewArgs) -> Result<(), CertsError> {
         return Err(unknown(name, &authority));
     }
     if names.is_empty() {
-        let before = OffsetDateTime::now_utc() + Duration::days(args.within);
+        let before = days_after(SystemTime::now(), args.within);
         for (at, one) in issued.iter().enumerate() {
             let is_last = issued[at + 1..].iter().all(|later| later.name != one.name);
             if is_last && one.until < before && !revoked.contains(&one.serial) {
@@ -154,8 +155,8 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), CertsError> {
 pub(super) fn list(args: &ListArgs) -> Result<(), CertsError> {
     let authority = Authority::open(&args.directory.dir)?;
     let revoked = authority.revoked()?;
-    let now = OffsetDateTime::now_utc();
-    let before = args.within.map(|days| now + Duration::days(days));
+    let now = SystemTime::now();
+    let before = args.within.map(|days| days_after(now, days));
     say(&format!("{:<10} {:<10} {:<34} name", "until", "state", "serial number"));
     for one in authority.issued()? {
         if before.is_some_and(|before| one.until > before) {
@@ -166,7 +167,8 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CertsError> {
             (false, true) => "expired",
             (false, false) => "valid",
         };
-        say(&format!("{:<10} {state:<10} {:<34} {}", one.until.date(), one.serial, one.name));
+        let until = utc(unix_ms(one.until)).date();
+        say(&format!("{until} {state:<10} {:<34} {}", one.serial, one.name));
     }
     Ok(())
 }
@@ -182,7 +184,7 @@ fn make(authority: &Authority, names: &[String], days: i64) -> Result<(), CertsE
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let serial = serial_number()?;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
-        let until = params.not_after;
+        let until = params.not_after.into();
         let key = KeyPair::generate()?;
         let pem = authority.sign(params, &key)?;
         // Noted first: a certificate that nobody knows of could not be revoked.

@@ -332,6 +332,7 @@ fn times_are_read_and_written() {
         assert_eq!((unix_time(text), iso(unix_s)), (Some(unix_s), text.to_owned()));
     }
     assert_eq!(unix_time("20161231T235960Z"), unix_time("20170101T000000Z"), "a leap second");
+    assert_eq!(unix_time("99991231T235959Z"), Some(253_402_300_799));
     for text in ["20150830T123600", "20150830 123600Z", "20151330T123600Z", "2015083éT123600Z"] {
         assert_eq!(unix_time(text), None, "{text}");
     }

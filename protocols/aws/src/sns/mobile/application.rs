@@ -1,9 +1,8 @@
 //! A platform application, its ARN and its attributes.
 
 use isthmus_broker::{Environment, Settings};
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use isthmus_model::{SettingKey, SettingKind, Table, Value, utc};
 use isthmus_notify::push::{Credentials, Login, Platform, Provider};
-use time::OffsetDateTime;
 
 use super::events::Event;
 use crate::common::address::is_account;
@@ -93,8 +92,7 @@ pub(super) fn enabled(value: &str) -> Result<String, Error> {
 
 /// A time in seconds since 1970, in ISO 8601.
 pub(super) fn date(unix_s: i64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp(unix_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    format!("{}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second())
+    format!("{:.0}Z", utc(u64::try_from(unix_s).unwrap_or(0).saturating_mul(1000)))
 }
 
 #[derive(Clone)]

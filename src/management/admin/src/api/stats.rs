@@ -1,7 +1,7 @@
 //! Statistics in RabbitMQ's form: amounts with `…_details`, and counts in `message_stats`.
 
 use isthmus_api::stats::{MessageStats, QueueLengths, RateDetails};
-use time::{Duration, OffsetDateTime};
+use isthmus_model::utc;
 
 /// `values` and `details` are indexed like [`crate::mirror::QUEUE_SERIES`].
 pub(crate) fn lengths(values: &[u64], details: impl Fn(usize) -> RateDetails) -> QueueLengths {
@@ -48,10 +48,7 @@ pub(crate) fn message_stats(
 
 /// A time in milliseconds since 1970 as RFC 3339 writes it.
 pub(crate) fn time_text(ms: u64) -> String {
-    let since = Duration::milliseconds(i64::try_from(ms).unwrap_or(i64::MAX));
-    let at = OffsetDateTime::UNIX_EPOCH.saturating_add(since);
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}+00:00", at.date())
+    format!("{:.3}+00:00", utc(ms))
 }
 
 #[cfg(test)]

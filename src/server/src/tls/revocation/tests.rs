@@ -1,9 +1,11 @@
+use std::time::SystemTime;
+
+use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
     CrlIssuingDistributionPoint, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
     RevokedCertParams, SerialNumber,
 };
-use time::{Duration, OffsetDateTime};
 
 use super::*;
 
@@ -16,13 +18,12 @@ struct Authority {
 /// and its distribution point.
 struct Wanted<'w> {
     revoked: &'w [u64],
-    age: Duration,
-    left: Duration,
+    age_hours: i64,
+    left_hours: i64,
     point: Option<&'w str>,
 }
 
-const FRESH: Wanted<'static> =
-    Wanted { revoked: &[], age: Duration::hours(1), left: Duration::days(1), point: None };
+const FRESH: Wanted<'static> = Wanted { revoked: &[], age_hours: 1, left_hours: 24, point: None };
 
 impl Authority {
     /// All have the same name.
@@ -46,10 +47,11 @@ impl Authority {
     }
 
     fn list(&self, wanted: &Wanted<'_>) -> (PathBuf, CertificateRevocationListDer<'static>) {
-        let now = OffsetDateTime::now_utc();
+        let now = Timestamp::now();
+        let in_hours = |hours| SystemTime::from(now + SignedDuration::from_hours(hours));
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
-            revocation_time: now,
+            revocation_time: in_hours(0).into(),
             reason_code: None,
             invalidity_date: None,
         };
@@ -58,8 +60,8 @@ impl Authority {
             scope: None,
         });
         let list = CertificateRevocationListParams {
-            this_update: now - wanted.age,
-            next_update: now + wanted.left,
+            this_update: in_hours(-wanted.age_hours).into(),
+            next_update: in_hours(wanted.left_hours).into(),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: point,
             revoked_certs: wanted.revoked.iter().map(revoked).collect(),
@@ -87,7 +89,7 @@ fn check(revocations: &Revocations, own: &CertificateDer<'_>) -> Result<(), Cert
 fn the_newest_list_of_an_authority_counts() {
     let authority = Authority::new();
     let (first, second) = (authority.issue(1, None), authority.issue(2, None));
-    let old = authority.list(&Wanted { revoked: &[1], age: Duration::days(9), ..FRESH });
+    let old = authority.list(&Wanted { revoked: &[1], age_hours: 9 * 24, ..FRESH });
     let new = authority.list(&Wanted { revoked: &[2], ..FRESH });
     for lists in [[old.clone(), new.clone()], [new, old]] {
         let revocations = revocations(&lists, &[&authority], ExpiredCrls::Accept);
@@ -137,7 +139,7 @@ fn authority_whose_certificate_the_client_sends_has_a_list() {
 #[test]
 fn expired_lists_are_refused_if_they_are_to_be() {
     let authority = Authority::new();
-    let expired = Wanted { age: Duration::days(9), left: -Duration::days(1), ..FRESH };
+    let expired = Wanted { age_hours: 9 * 24, left_hours: -24, ..FRESH };
     let certificate = authority.issue(1, None);
     let lists = [authority.list(&expired)];
     let ask = |policy| check(&revocations(&lists, &[&authority], policy), &certificate);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use isthmus_model::utc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::api::stats::time_text;
 
 /// Like `20270104T020000Z-1a2b3c4d`, where a 0 stands for a digit, and an x for one of the term's tag.
 const SHAPE: &str = "00000000T000000Z-xxxxxxxx";
@@ -35,8 +34,8 @@ impl Names {
 
     /// A name for a new backup. Store [`Names::terms`] before it is used.
     pub(super) fn add(&mut self, ms: u64, term_tag: u32) -> String {
-        let (time, tag) = (time_text(ms).replace(['-', ':'], ""), format!("{term_tag:08x}"));
-        let name = format!("{}{}Z-{tag}", self.prefix, time.split('.').next().unwrap_or_default());
+        let (time, tag) = (utc(ms).strftime("%Y%m%dT%H%M%SZ"), format!("{term_tag:08x}"));
+        let name = format!("{}{time}-{tag}", self.prefix);
         let terms = &mut self.terms.0;
         let before = terms.pop_if(|(last, _)| *last == tag).map(|(_, latest)| latest);
         terms.push((tag, before.unwrap_or_default().max(name.clone())));
