@@ -24,6 +24,7 @@ use std::io::{self, Write};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_core::{LogEntry, codec};
 use isthmus_model::Encodings;
 use isthmus_storage::fs::Pace;
@@ -122,7 +123,7 @@ pub(crate) struct Checkpointer {
 /// Rounds that have failed since the last one that did not.
 #[derive(Default)]
 struct Failures {
-    pause: Duration,
+    count: u32,
     /// When the next round may begin.
     until: Option<Instant>,
     said_at: Option<Instant>,
@@ -138,8 +139,8 @@ impl Failures {
     }
 
     fn add(&mut self, error: &Error) {
-        self.pause = (self.pause * 2).clamp(RETRY_AFTER, RETRY_AFTER_MAX);
-        self.until = Some(Instant::now() + self.pause);
+        self.until = Some(Instant::now() + backoff(RETRY_AFTER, self.count, RETRY_AFTER_MAX));
+        self.count = self.count.saturating_add(1);
         if self.said_at.is_none_or(|at| at.elapsed() >= SAY_EVERY) {
             self.said_at = Some(Instant::now());
             tracing::error!(%error, "writing a checkpoint failed; the log grows until one is written");
@@ -396,6 +397,6 @@ mod tests {
         }
         failures.end();
         failures.add(&error());
-        assert_eq!(failures.pause, RETRY_AFTER);
+        assert_eq!(failures.until, Some(Instant::now() + RETRY_AFTER));
     }
 }

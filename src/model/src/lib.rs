@@ -87,7 +87,7 @@ pub use schedule::{
 };
 pub use seed::BatchSeed;
 pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
-pub use time::{Time, backoff, now_ms, unix_ms, utc};
+pub use time::{Time, now_ms, unix_ms, utc};
 pub use topology::{
     BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT,
     QueueDef, QueueOptions, REPLY_QUEUE_PREFIX, SharedOptions, TTL_MS_MAX,

@@ -47,11 +47,6 @@ pub fn utc(unix_ms: u64) -> DateTime {
     date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_millis(unix_ms))
 }
 
-/// Exponential backoff without jitter: `first`, doubled for each earlier failure, up to `max`.
-pub fn backoff(first: Duration, failures: u32, max: Duration) -> Duration {
-    first.saturating_mul(2_u32.saturating_pow(failures)).min(max)
-}
-
 impl Add<Duration> for Time {
     type Output = Time;
 

@@ -9,18 +9,19 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-allocator", &[]),
     ("isthmus-api", &["isthmus-model", "isthmus-broker"]),
+    ("isthmus-backoff", &[]),
     ("isthmus-ciphers", &[]),
     ("isthmus-console", &[]),
     ("isthmus-key-store", &[]),
     ("isthmus-model", &[]),
     ("isthmus-platform", &[]),
-    ("isthmus-tasks", &[]),
     ("isthmus-text", &[]),
+    ("isthmus-tasks", &["isthmus-backoff"]),
     ("isthmus-contract", &["isthmus-model"]),
     ("isthmus-selector", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-filter-policy", &[]),
     ("isthmus-notify", &["isthmus-ciphers", "isthmus-outbound"]),
-    ("isthmus-firehose", &["isthmus-notify", "isthmus-outbound"]),
+    ("isthmus-firehose", &["isthmus-backoff", "isthmus-notify", "isthmus-outbound"]),
     ("isthmus-front", &[]),
     ("isthmus-outbound", &["isthmus-ciphers", "isthmus-text"]),
     ("isthmus-pattern", &[]),
@@ -33,11 +34,18 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-ldap", &["isthmus-ciphers", "isthmus-pattern", "isthmus-text"]),
     (
         "isthmus-cluster",
-        &["isthmus-tasks", "isthmus-ciphers", "isthmus-platform", "isthmus-storage"],
+        &[
+            "isthmus-backoff",
+            "isthmus-tasks",
+            "isthmus-ciphers",
+            "isthmus-platform",
+            "isthmus-storage",
+        ],
     ),
     (
         "isthmus-broker",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-model",
             "isthmus-contract",
@@ -77,6 +85,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-queries",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",
@@ -89,6 +98,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-admin",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
             "isthmus-queries",
@@ -114,6 +124,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-aws",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
             "isthmus-aws-mapping",
@@ -132,6 +143,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-bridge",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",
@@ -153,6 +165,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-federation",
         &[
+            "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",

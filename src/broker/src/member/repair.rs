@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_cluster::member::{Member, MemberAddress, Stage};
 use isthmus_cluster::raft::{Incoming, Install, RaftLogReader};
 use isthmus_storage::{Error as StorageError, LogId, Storage, pages, quarantine};
@@ -89,22 +90,23 @@ impl Repair {
 
     async fn work(&self) {
         let damage = &self.applier.damage;
-        let (mut intervals, mut log_at) = (1, Instant::now());
+        let longest = self.interval * BACKOFF_INTERVALS_MAX;
+        let (mut pause, mut log_at) = (self.interval, Instant::now());
         loop {
-            sleep(self.interval * intervals).await;
+            sleep(pause).await;
             self.save_position().await;
             if !damage.is_present() {
                 continue;
             }
             let Err(reason) = self.attempt().await else {
-                intervals = 1;
+                pause = self.interval;
                 continue;
             };
-            intervals = match is_disk_full(&reason) {
-                true => DISK_FULL_INTERVALS,
-                false => (intervals * 2).min(BACKOFF_INTERVALS_MAX),
+            pause = match is_disk_full(&reason) {
+                true => self.interval * DISK_FULL_INTERVALS,
+                false => backoff(pause, 1, longest),
             };
-            if intervals >= BACKOFF_INTERVALS_MAX && Instant::now() >= log_at {
+            if pause >= longest && Instant::now() >= log_at {
                 log_at = Instant::now() + LOG_EVERY;
                 tracing::warn!(%reason, "the damaged data is not repaired yet; retrying. Keep this node running, and keep its data directory");
             }

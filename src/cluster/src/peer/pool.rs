@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, fmt, io, sync::Arc, time::Duration};
 
+use isthmus_backoff::backoff;
 use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
@@ -145,9 +146,9 @@ impl Peer {
                 if error.kind() == io::ErrorKind::ConnectionRefused {
                     self.dialer.local().directory.prior_acks().not_listening(self.member);
                 }
-                let pause = PAUSE_MIN * 2_u32.pow(state.failures.min(10));
+                let pause = backoff(PAUSE_MIN, state.failures, PAUSE_MAX);
                 state.failures += 1;
-                state.not_before = Some(Instant::now() + pause.min(PAUSE_MAX));
+                state.not_before = Some(Instant::now() + pause);
                 for waiting in state.waiting.drain(..) {
                     let error = io::Error::new(error.kind(), error.to_string());
                     // The caller may have timed out already.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::error_records::Reason;
@@ -103,9 +104,9 @@ impl<'a> Retries<'a> {
     /// Reports a failed attempt that is repeated in any case, and waits at most for `limit`.
     pub(crate) async fn pause(&mut self, message: &str, limit: Duration) {
         (self.on_failure)(message);
-        let pause = FIRST_PAUSE * (1 << self.attempts.min(10));
+        let pause = backoff(FIRST_PAUSE, self.attempts, self.pause_max);
         self.attempts = self.attempts.saturating_add(1);
-        sleep(pause.min(self.pause_max).min(limit)).await;
+        sleep(pause.min(limit)).await;
     }
 }
 

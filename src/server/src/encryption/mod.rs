@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_broker::storage::encryption::{
     self as stored, EncryptionOptions, KeyError, KeyId, Keyring, MasterKey, Mode, Randomness,
     Secret,
@@ -156,7 +157,7 @@ pub(crate) async fn unlock_when_available(
     lock: impl Clone + Send + 'static,
     on_wait: impl Fn(),
 ) -> Result<SharedStorage, EncryptionError> {
-    let (mut pause, mut logged) = (RETRY_MIN, None::<Instant>);
+    let (mut failures, mut logged) = (0, None::<Instant>);
     loop {
         let (locked, master, lock) = (Arc::clone(storage), Arc::clone(master), lock.clone());
         let attempt = tokio::task::spawn_blocking(move || {
@@ -177,8 +178,8 @@ pub(crate) async fn unlock_when_available(
             logged = Some(Instant::now());
         }
         on_wait();
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+        tokio::time::sleep(backoff(RETRY_MIN, failures, RETRY_MAX)).await;
+        failures += 1;
     }
 }
 

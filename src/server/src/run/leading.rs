@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_admin::Api;
+use isthmus_backoff::backoff;
 use isthmus_broker::{Environment, LeaderService};
 use tokio::sync::watch;
 
@@ -46,15 +47,16 @@ impl LeaderService for Preparation {
 
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
-            let mut retry_after = RETRY_AFTER;
+            let mut failures = 0;
             while let Err(error) = self.prepare().await {
+                let retry_after = backoff(RETRY_AFTER, failures, RETRY_AFTER_MAX);
                 tracing::warn!(
                     %error,
                     ?retry_after,
                     "clients are not served: the default user or the definitions cannot be created; retrying"
                 );
                 tokio::time::sleep(retry_after).await;
-                retry_after = (retry_after * 2).min(RETRY_AFTER_MAX);
+                failures += 1;
             }
             self.serves.send_replace(true);
         })

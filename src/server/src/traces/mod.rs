@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use isthmus_backoff::backoff;
 use isthmus_broker::{Broker, Trace};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, RwLock};
@@ -192,7 +193,6 @@ impl Sender {
     /// has taken none.
     async fn send(&self, spans: &[Span], attempts: u32) -> Option<u64> {
         let body = Bytes::from(otlp::request(&self.node, spans).to_string());
-        let mut pause = PAUSE;
         for attempt in 1..=attempts {
             let in_flight = self.in_flight.read().await;
             let sent = self.collector.send(body.clone()).await;
@@ -211,8 +211,8 @@ impl Sender {
             if !failure.is_passing || attempt == attempts {
                 break;
             }
+            let pause = backoff(PAUSE, attempt - 1, PAUSE_MAX);
             sleep(failure.retry_after.unwrap_or(pause).min(PAUSE_MAX)).await;
-            pause *= 2;
         }
         None
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_broker::Environment;
-use isthmus_model::backoff;
 
 use crate::end::Failure;
 use crate::meter::State;

@@ -18,6 +18,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_backoff::backoff;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::Instant;
@@ -128,7 +129,7 @@ impl Backoff {
     /// How long to wait after a failure.
     pub fn next_pause(&mut self) -> Duration {
         let recent = self.last.filter(|(_, restarted_at)| restarted_at.elapsed() < PAUSE_MAX);
-        let pause = recent.map_or(PAUSE_MIN, |(pause, _)| PAUSE_MAX.min(2 * pause));
+        let pause = recent.map_or(PAUSE_MIN, |(pause, _)| backoff(pause, 1, PAUSE_MAX));
         self.last = Some((pause, Instant::now() + pause));
         pause
     }

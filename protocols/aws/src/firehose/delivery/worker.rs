@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use isthmus_api::firehose::DeliveryState;
 use isthmus_aws_mapping::sequence::Position;
+use isthmus_backoff::backoff;
 use isthmus_broker::{Client, RestorePause, Unrestricted};
 use isthmus_firehose::{
     self as sinks, Destination, ErrorQueue, Outcome, Record, Step, TableSchema,
@@ -63,7 +64,8 @@ pub(super) struct Worker {
     failure_allowance: u32,
     /// No delivery starts earlier, after a failure.
     retry_at: Instant,
-    pause: Duration,
+    /// The pauses since the last delivery.
+    pauses: u32,
     /// No delivery that is not full starts earlier.
     next_at: Instant,
     /// Records that are counted as received, and have no outcome yet.
@@ -117,7 +119,7 @@ impl Worker {
             failing_at: None,
             failure_allowance: 0,
             retry_at: now,
-            pause: PAUSES.0,
+            pauses: 0,
             next_at: now,
             outstanding: 0,
             input: Input::Source,
@@ -132,11 +134,11 @@ impl Worker {
 
     /// Runs a worker, and a new one after each panic.
     pub(super) async fn supervise(shared: Arc<Shared>, stream: Arc<DeliveryStream>) {
-        let mut backoff = isthmus_tasks::Backoff::default();
+        let mut restarts = isthmus_tasks::Backoff::default();
         let start = || Worker::new(Arc::clone(&shared), Arc::clone(&stream)).run();
         while let Err(panic) = isthmus_tasks::contain("firehose-stream", start()).await {
             report_failure(&shared, &stream, DeliveryState::Failed, &panic.to_string());
-            tokio::time::sleep(backoff.next_pause()).await;
+            tokio::time::sleep(restarts.next_pause()).await;
         }
     }
 
@@ -170,7 +172,7 @@ impl Worker {
             return false;
         };
         if current.def.version != self.stream.def.version {
-            (self.failing_at, self.retry_at, self.pause) = (None, Instant::now(), PAUSES.0);
+            (self.failing_at, self.retry_at, self.pauses) = (None, Instant::now(), 0);
             self.export_at = self.retry_at;
             self.checks = DatabaseChecks::new();
         }
@@ -179,8 +181,8 @@ impl Worker {
     }
 
     fn back_off(&mut self) -> Duration {
-        let pause = self.pause;
-        (self.retry_at, self.pause) = (Instant::now() + pause, PAUSES.1.min(2 * pause));
+        let pause = backoff(PAUSES.0, self.pauses, PAUSES.1);
+        (self.retry_at, self.pauses) = (Instant::now() + pause, self.pauses.saturating_add(1));
         pause
     }
 
@@ -601,7 +603,7 @@ impl Worker {
         let end = |shard: &ShardState| ranges.iter().find(|r| r.id() == shard.id).map(|r| r.end);
         let ends = shards.iter().filter_map(|s| Some((Arc::clone(&s.stream), Some(end(s)?))));
         self.store_offsets(ends.collect()).await?;
-        self.pause = PAUSES.0;
+        self.pauses = 0;
         add(&self.shared.counts.firehose_delivered_records, outcome.records_delivered);
         add(&self.shared.counts.firehose_error_records, outcome.error_records);
         let (now_ms, key) = (self.shared.env.now_ms(), &self.stream.key);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{Request, Response};
+use isthmus_backoff::backoff;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -135,10 +136,10 @@ async fn acknowledged(
     let cookies =
         Vec::from_iter(cookies.filter_map(|it| it.to_str().ok()?.split(';').next())).join("; ");
     let query = Bytes::from(json!({ "acks": [id] }).to_string());
-    let (deadline, mut pause) = (Instant::now() + splunk.acknowledgement_timeout, FIRST_POLL_PAUSE);
+    let (deadline, mut polls) = (Instant::now() + splunk.acknowledgement_timeout, 0);
     while Instant::now() < deadline {
-        sleep(pause).await;
-        pause = POLL_PAUSE_MAX.min(pause * 2);
+        sleep(backoff(FIRST_POLL_PAUSE, polls, POLL_PAUSE_MAX)).await;
+        polls += 1;
         match post(delivery, splunk, "ack", &cookies, query.clone()).await {
             Ok(response) if response.body()["acks"][id.to_string()] == true => return Ok(()),
             Ok(response) if response.status().is_success() => {}

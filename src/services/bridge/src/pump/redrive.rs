@@ -6,6 +6,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use tokio::time::Instant;
 
 use super::Pump;
@@ -82,8 +83,8 @@ impl Pump<'_> {
         self.intake.note_progress(0, self.cx.definition.prefetch);
         if policy.backs_off {
             let attempts = failed[0].0.receive_count() - 1;
-            let seconds = 2u64.saturating_pow(attempts.saturating_sub(1));
-            policy.delay = policy.delay.min(Duration::from_secs(seconds));
+            policy.delay =
+                backoff(Duration::from_secs(1), attempts.saturating_sub(1), policy.delay);
         }
         let error = Failure::temporary(&failed[0].1);
         self.cx.meter.note_error(error.at("function"), false, policy.delay);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_bridge::remote::Echoes;
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::Client;
@@ -79,7 +80,7 @@ impl<'l> Forwarder<'l> {
                 }
             }
             tokio::time::sleep(pause).await;
-            pause = PAUSES[1].min(2 * pause);
+            pause = backoff(pause, 1, PAUSES[1]);
         }
         if let Some(last) = deliveries[..count].last() {
             self.link.recover();

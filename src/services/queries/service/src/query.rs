@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_broker::{Client, RestorePause};
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_model::{CommandError, Table, backoff};
+use isthmus_model::{CommandError, Table};
 use isthmus_query_protocol::{Counts, Plan, Problem, Semantics};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_broker::{Client, Message};
 use isthmus_model::stream::{Offset, Start, StreamDescription, offset_of};
 use isthmus_model::{Calendar, CommandError, QueueId, Time};
@@ -220,10 +221,10 @@ async fn committed_ms(term: &Term) -> Result<(u64, Arc<Calendar>), CommandError>
 async fn wait(term: &Term, cursors: &[Cursor], deadline: Instant) -> Result<bool, CommandError> {
     let wanted = cursors.iter().filter(|cursor| cursor.is_wanted).map(|it| it.partition.held);
     let ends: std::sync::Arc<[(QueueId, Offset)]> = wanted.map(|it| (it.id, it.next)).collect();
-    let mut pause = PAUSE_MIN;
+    let mut polls = 0;
     while Instant::now() < deadline {
-        sleep_until(deadline.min(Instant::now() + pause)).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep_until(deadline.min(Instant::now() + backoff(PAUSE_MIN, polls, PAUSE_MAX))).await;
+        polls += 1;
         let ends = ends.clone();
         let has_changed = term.shared.broker.inspect(move |leader| {
             let end_of = |id| leader.ledger().queue(id).map(|queue| offset_of(queue.next));

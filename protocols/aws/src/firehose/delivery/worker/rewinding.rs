@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_backoff::backoff;
 use isthmus_firehose::{DatabaseState, Redriven};
 use tokio::time::{Instant, timeout};
 
@@ -207,7 +208,7 @@ impl Worker {
         let checkpoint = self.rewind().checkpoint(&stream.def.id);
         let destination = stream.def.open_destination(&*shared.keys)?;
         let reading = shared.firehose().sinks.database_state(&destination, &checkpoint);
-        let pause = 2 * self.checks.pause;
+        let pause = backoff(self.checks.pause, 1, CHECK_PAUSES.1);
         // An outage is no failure while there is nothing to deliver, but a failover may follow it.
         let Ok(Ok(mut state)) = timeout(CHECK_TIMEOUT, reading).await else {
             self.checks = DatabaseChecks::after(pause.min(SLEEP_MAX));
@@ -217,8 +218,7 @@ impl Worker {
         state.tables.take_if(|_| !self.rewind().is_confirmed_by(&destination.target()));
         self.note_database(&destination.target(), &state).await?;
         let missing_since = self.checks.missing_since.filter(|_| state.is_behind);
-        self.checks =
-            DatabaseChecks { missing_since, ..DatabaseChecks::after(pause.min(CHECK_PAUSES.1)) };
+        self.checks = DatabaseChecks { missing_since, ..DatabaseChecks::after(pause) };
         if state.is_behind {
             self.reload(&destination.target(), &state).await?;
         }

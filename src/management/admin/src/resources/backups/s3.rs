@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::{Method, Request, Response};
+use isthmus_backoff::backoff;
 use isthmus_contract::url_encoded;
 use isthmus_outbound::aws::{PAYLOAD_HASH, Service, payload_hash};
 use serde::Deserialize;
@@ -31,6 +32,7 @@ const PART_BYTES: u64 = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const ATTEMPTS: u32 = 4;
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
 /// How scheduled backups reach S3.
 pub struct BackupS3 {
@@ -160,7 +162,7 @@ impl<'s> Folder<'s> {
                 let path = target.split('?').next().unwrap_or_default();
                 return Err(format!("{method} s3:/{path}: {}", why.trim_end()));
             }
-            tokio::time::sleep(Duration::from_millis(250 << attempt)).await;
+            tokio::time::sleep(backoff(FIRST_PAUSE, attempt - 1, Duration::MAX)).await;
             attempt += 1;
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::backup::{BackupDestination, BackupSchedule, CompletedBackup};
+use isthmus_backoff::backoff;
 use isthmus_broker::storage::fs::StagedDirectory;
 use isthmus_broker::{BackupOptions, Environment, LeaderService};
 use isthmus_model::now_ms;
@@ -177,16 +178,16 @@ impl LeaderService for Scheduler {
     fn lead<'a>(&'a mut self, environment: &'a Environment) -> BoxFuture<'a, ()> {
         let term_tag = u32::from_le_bytes(environment.random());
         Box::pin(async move {
-            let mut pause = PERIOD;
+            let mut failures = 0;
             loop {
                 let has_failed = self.run_if_due(term_tag).await.unwrap_or(false);
                 self.api.backups.is_running.store(false, Ordering::Relaxed);
-                pause = match has_failed {
-                    true => (pause * 2)
-                        .clamp(RETRY_AFTER, RETRY_AFTER_MAX)
+                let pause = match has_failed {
+                    true => backoff(RETRY_AFTER, failures, RETRY_AFTER_MAX)
                         .min(self.interval().unwrap_or(PERIOD)),
                     false => PERIOD,
                 };
+                failures = if has_failed { failures + 1 } else { 0 };
                 timeout(pause, self.api.backups.changed.notified()).await.ok();
             }
         })

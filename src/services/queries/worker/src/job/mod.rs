@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{process, thread};
 
 use datafusion_common::{Result, exec_datafusion_err};
+use isthmus_backoff::backoff;
 use isthmus_query_protocol::{JOB_PATH, Job, JobKind, Problem, Semantics, TOKEN_HEADER, frame};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ struct Connection {
 
 impl Requests for Connection {
     fn call(&mut self, name: &str, request: &[u8]) -> Result<Vec<u8>> {
-        let mut pause = RETRY_AFTER;
+        let mut refusals = 0;
         loop {
             match self.broker.post(
                 &format!("{JOB_PATH}{name}"),
@@ -69,8 +70,8 @@ impl Requests for Connection {
                 request,
             ) {
                 Err(Failure { status: Some(429), .. }) => {
-                    thread::sleep(pause);
-                    pause = RETRY_AFTER_MAX.min(pause * 2);
+                    thread::sleep(backoff(RETRY_AFTER, refusals, RETRY_AFTER_MAX));
+                    refusals += 1;
                 }
                 answer => {
                     return answer.map_err(|failure| exec_datafusion_err!("{}", failure.reason));
