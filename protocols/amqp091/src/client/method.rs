@@ -15,6 +15,7 @@ pub const TUNE_OK: MethodId = (10, 31);
 pub const OPEN: MethodId = (10, 40);
 pub const OPEN_OK: MethodId = (10, 41);
 pub const CLOSE: MethodId = (10, 50);
+pub const CLOSE_OK: MethodId = (10, 51);
 pub const BLOCKED: MethodId = (10, 60);
 pub const UNBLOCKED: MethodId = (10, 61);
 pub const CHANNEL_OPEN: MethodId = (20, 10);
@@ -45,6 +46,9 @@ pub const CHANNEL: u16 = 1;
 
 /// The reserved first argument of many methods.
 pub const TICKET: Argument<'static> = Argument::Short(0);
+
+/// The bit of `queue.declare` and `exchange.declare` that only asks.
+pub const PASSIVE: u8 = 1;
 
 /// The method that answers `method`.
 pub fn reply_to((class, method): MethodId) -> MethodId {

@@ -3,22 +3,20 @@
 //! A client sends the protocol header, responds to `connection.start` with [`Login::write`] and to
 //! `connection.tune` with [`write_open`], and waits for `connection.open-ok`.
 
+mod decode;
 pub mod method;
 
-use bytes::Bytes;
 use isthmus_model::{Table, Value};
 
+pub use self::decode::{Decoder, Delivery, Incoming, OUT_OF_ORDER};
 use self::method::Argument::{Bits, Fields, Long, Name, Short, Text};
-use self::method::MethodId;
-use crate::codec::frame::{self, Frame};
-use crate::codec::publish::read_header;
-use crate::codec::{Malformed, Reader};
+use crate::codec::{Malformed, Reader, frame};
 
 /// A heartbeat frame.
 pub const HEARTBEAT: [u8; 8] = [frame::HEARTBEAT, 0, 0, 0, 0, 0, 0, frame::END];
 
-/// The error for a frame that is not allowed at this point.
-pub const OUT_OF_ORDER: Malformed = Malformed("sequence of frames");
+/// The bytes of a content header before the properties: the class, a weight, and the body's size.
+pub const HEADER_BYTES: usize = 12;
 
 const FRAME_BYTES_MAX: u32 = 128 << 10;
 
@@ -102,136 +100,33 @@ pub fn write_open(out: &mut Vec<u8>, limits: Limits, heartbeat_s: u16, vhost: &s
     method::write(out, method::OPEN, &[Name(vhost), Name(""), Bits(0)]);
 }
 
-/// The reply code and text in the arguments of `connection.close` or `channel.close`.
-pub fn close_reason(arguments: &[u8]) -> Result<(u16, String), Malformed> {
+/// Appends the content that follows `basic.publish`. `payload_max` limits each frame of the body.
+pub fn write_content(
+    out: &mut Vec<u8>,
+    channel: u16,
+    head: &[u8],
+    body: &[u8],
+    payload_max: usize,
+) {
+    frame::write(out, frame::HEADER, channel, |out| {
+        out.extend_from_slice(&[0, 60, 0, 0]);
+        out.extend_from_slice(&(body.len() as u64).to_be_bytes());
+        out.extend_from_slice(head);
+    });
+    for piece in body.chunks(payload_max) {
+        frame::write(out, frame::BODY, channel, |out| out.extend_from_slice(piece));
+    }
+}
+
+/// Appends `channel.close`, or `connection.close` for channel 0.
+pub fn write_close(out: &mut Vec<u8>, channel: u16, reason: &str) {
+    let close = if channel == 0 { method::CLOSE } else { method::CHANNEL_CLOSE };
+    method::write_on(out, channel, close, &[Short(200), Name(reason), Short(0), Short(0)]);
+}
+
+/// The numbers of messages and consumers in the arguments of `queue.declare-ok`.
+pub fn queue_counts(arguments: &[u8]) -> Result<(u32, u32), Malformed> {
     let mut reader = Reader::new(arguments);
-    Ok((reader.u16()?, String::from_utf8_lossy(reader.short_string()?).into_owned()))
-}
-
-/// A delivered or returned message.
-#[derive(Debug, Default)]
-pub struct Delivery {
-    /// Whether it came with `basic.return`, and so has no tag.
-    pub is_returned: bool,
-    /// The delivery tag.
-    pub tag: u64,
-    /// Whether it may have been delivered before.
-    pub redelivered: bool,
-    /// The exchange that it was published to.
-    pub exchange: Bytes,
-    /// The key that it was published with.
-    pub routing_key: Bytes,
-    /// The encoded properties.
-    pub head: Bytes,
-    /// Incomplete if `skipped_bytes` is set.
-    pub body: Bytes,
-    /// The size of a body that is above the limit, and was skipped.
-    pub skipped_bytes: Option<u64>,
-}
-
-impl Delivery {
-    /// Roughly the memory that it holds.
-    pub fn bytes(&self) -> usize {
-        size_of::<Delivery>() + self.head.len() + self.body.len()
-    }
-}
-
-/// What a server sends on one channel.
-#[derive(Debug)]
-pub enum Incoming {
-    /// A complete message.
-    Delivery(Delivery),
-    /// Any other method, with its arguments.
-    Method(MethodId, Bytes),
-}
-
-/// A message whose frames are still arriving.
-struct Partial {
-    delivery: Delivery,
-    /// The bytes of the body that are missing; `None` before the header.
-    missing: Option<u64>,
-    /// The body so far, if it has several frames.
-    parts: Vec<u8>,
-}
-
-/// Assembles the frames of one channel. Those of the connection may be mixed in.
-pub struct ChannelDecoder {
-    body_bytes_max: u64,
-    partial: Option<Partial>,
-}
-
-impl ChannelDecoder {
-    /// Bodies above `body_bytes_max` are skipped.
-    pub fn new(body_bytes_max: u64) -> ChannelDecoder {
-        ChannelDecoder { body_bytes_max, partial: None }
-    }
-
-    /// The size of the body that is being skipped, from its header frame on.
-    pub fn skipping(&self) -> Option<u64> {
-        self.partial.as_ref()?.delivery.skipped_bytes
-    }
-
-    /// Returns what `frame` completes. `keep` copies a part of the frame, or shares its buffer.
-    pub fn decode(
-        &mut self,
-        frame: &Frame<'_>,
-        keep: impl Fn(&[u8]) -> Bytes,
-    ) -> Result<Option<Incoming>, Malformed> {
-        let partial = match frame.kind {
-            frame::HEARTBEAT => return Ok(None),
-            frame::METHOD => return self.method(frame.payload, keep),
-            _ => self.partial.as_mut().ok_or(OUT_OF_ORDER)?,
-        };
-        let len = frame.payload.len() as u64;
-        match (frame.kind, partial.missing) {
-            (frame::HEADER, None) => {
-                let header = read_header(frame.payload)?;
-                partial.delivery.head = keep(header.head);
-                partial.missing = Some(header.body_size);
-                partial.delivery.skipped_bytes =
-                    Some(header.body_size).filter(|bytes| *bytes > self.body_bytes_max);
-            }
-            (frame::BODY, Some(missing)) if len <= missing => {
-                partial.missing = Some(missing - len);
-                if len == missing && partial.parts.is_empty() {
-                    partial.delivery.body = keep(frame.payload);
-                } else if partial.delivery.skipped_bytes.is_none() {
-                    partial.parts.extend_from_slice(frame.payload);
-                }
-            }
-            _ => return Err(OUT_OF_ORDER),
-        }
-        let complete = self.partial.take_if(|partial| partial.missing == Some(0));
-        Ok(complete.map(|Partial { mut delivery, parts, .. }| {
-            if !parts.is_empty() {
-                delivery.body = parts.into();
-            }
-            Incoming::Delivery(delivery)
-        }))
-    }
-
-    fn method(
-        &mut self,
-        payload: &[u8],
-        keep: impl Fn(&[u8]) -> Bytes,
-    ) -> Result<Option<Incoming>, Malformed> {
-        let (mut reader, mut delivery) = (Reader::new(payload), Delivery::default());
-        match (reader.u16()?, reader.u16()?) {
-            method::DELIVER => {
-                let _consumer = reader.short_string()?;
-                (delivery.tag, delivery.redelivered) = (reader.u64()?, reader.u8()? & 1 != 0);
-            }
-            method::RETURN => {
-                let _reply = (reader.u16()?, reader.short_string()?);
-                delivery.is_returned = true;
-            }
-            other => return Ok(Some(Incoming::Method(other, keep(reader.rest())))),
-        }
-        delivery.exchange = keep(reader.short_string()?);
-        delivery.routing_key = keep(reader.short_string()?);
-        match self.partial.replace(Partial { delivery, missing: None, parts: Vec::new() }) {
-            None => Ok(None),
-            Some(_) => Err(OUT_OF_ORDER),
-        }
-    }
+    let _name = reader.short_string()?;
+    Ok((reader.u32()?, reader.u32()?))
 }

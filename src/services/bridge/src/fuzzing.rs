@@ -2,11 +2,11 @@
 
 use bytes::BytesMut;
 use hyper::StatusCode;
+use isthmus_amqp091::client::{Decoder, Incoming};
 use isthmus_contract::jms::Kind;
 use isthmus_model::{Encoding, EncodingId, Table, Value};
 use isthmus_openwire::{OpenWireEncoding, client};
 
-use crate::amqp091::decode::{Decoder, Event};
 use crate::aws::errors::{Api, Error};
 use crate::aws::inbound::Inbound;
 use crate::aws::kinesis::shapes::RecordsResponse;
@@ -14,6 +14,7 @@ use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
 use crate::definition::Definition;
+use crate::end::Failure;
 use crate::rabbitmq::forms;
 
 /// Feeds `bytes` to every parser of this crate: as frames, as responses of AWS, and as a definition
@@ -84,11 +85,12 @@ pub(crate) fn definition(lines: &str) -> Result<Definition, String> {
     Config::default().read("/", "name", &Value::Map(table))
 }
 
-fn events(bytes: &[u8], piece_bytes: usize) -> Vec<Event> {
-    let (mut decoder, mut input, mut events) = (Decoder::new(1 << 20), BytesMut::new(), Vec::new());
+fn events(bytes: &[u8], piece_bytes: usize) -> Vec<(u16, Incoming)> {
+    let (mut decoder, mut input, mut events) =
+        (Decoder::new(1, 1 << 20), BytesMut::new(), Vec::new());
     for piece in bytes.chunks(piece_bytes) {
         input.extend_from_slice(piece);
-        while let Some(event) = decoder.next(&mut input).transpose() {
+        while let Some(event) = decoder.next::<Failure>(&mut input).transpose() {
             let Ok(event) = event else { return events };
             events.push(event);
         }
@@ -120,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_delivery_is_one_event() {
-        assert!(matches!(events(DELIVERY, 1)[..], [Event::Content(_)]));
+        assert!(matches!(events(DELIVERY, 1)[..], [(1, Incoming::Delivery(_))]));
     }
 
     #[test]

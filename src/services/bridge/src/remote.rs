@@ -9,6 +9,8 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::{Entering, Limits, Unrestricted, User};
 use isthmus_outbound::{Connector, Network, Stream, Tls};
 
+pub use crate::amqp091::calls::Calls;
+pub use crate::amqp091::connection::{Connection as AmqpConnection, closing_failure};
 pub use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::definition::{AMQP, Uri};

@@ -42,7 +42,7 @@ pub(crate) fn buffered_transfer(bytes: usize) -> Duration {
 pub struct Wire {
     stream: Stream,
     /// What has arrived. The protocol removes what it has decoded.
-    pub input: BytesMut,
+    pub(crate) input: BytesMut,
     /// What is to be sent. The protocol only appends.
     pub output: Vec<u8>,
     written: usize,
@@ -83,7 +83,7 @@ impl Wire {
     }
 
     /// Sends `heartbeat` twice in each `timeout`, and fails after three of them in silence.
-    pub fn keep_alive(&mut self, heartbeat: &'static [u8], timeout: Duration) {
+    pub(crate) fn keep_alive(&mut self, heartbeat: &'static [u8], timeout: Duration) {
         (self.heartbeat, self.heartbeats) = (heartbeat, 0);
         (self.heartbeat_interval, self.silence_max) = (timeout / 2, timeout * 3);
         self.heartbeat_at = Instant::now() + self.heartbeat_interval;

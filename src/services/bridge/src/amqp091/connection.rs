@@ -1,98 +1,170 @@
-//! A client connection with one channel.
+//! The AMQP 0-9-1 client of bridges and federation.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use isthmus_amqp091::ReplyCode;
-use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Name, Short};
-use isthmus_amqp091::client::method::{self, MethodId, TICKET, reply_to};
-use isthmus_amqp091::client::{self, HEARTBEAT, Limits, Login};
-use isthmus_amqp091::codec::{deliver, frame};
+use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Name};
+use isthmus_amqp091::client::method::{self, CHANNEL, MethodId, PASSIVE, TICKET, reply_to};
+use isthmus_amqp091::client::{self, Decoder, HEARTBEAT, Incoming, Limits, Login};
+use isthmus_amqp091::codec::frame::{self, FrameError};
+use isthmus_amqp091::codec::{Malformed, deliver, table};
 use isthmus_model::Table;
-use isthmus_model::stream::MAX_AGE;
-use tokio::time::{Instant, sleep};
 
-use super::decode::{Decoder, Event};
+use super::calls::Calls;
+use crate::config::Config;
 use crate::context::Context;
-use crate::definition::{Queue, Uri, declares_stream};
-use crate::end::Failure;
+use crate::definition::Uri;
+use crate::end::{Failure, Work};
 use crate::message::OVERSIZED_BYTES_MAX;
 use crate::migration::itself;
+use crate::remote::AmqpUri;
 use crate::wire::Wire;
-
-/// Brokers close a silent connection after two or three heartbeat intervals.
-const LOST_AFTER_HEARTBEATS: u32 = 4;
-const CONSUMERS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Bits of `queue.declare`.
-const PASSIVE: u8 = 1;
-const DURABLE: u8 = 2;
 
 const TX_SELECT: MethodId = (90, 10);
 const TX_COMMIT: MethodId = (90, 20);
 
-const CAPABILITIES: [&str; 5] = [
+const CAPABILITIES: [&str; 6] = [
     "publisher_confirms",
     "basic.nack",
     "consumer_cancel_notify",
     "connection.blocked",
     "authentication_failure_close",
+    "exchange_exchange_bindings",
 ];
 
-/// What a source queue is, as far as its consumer must know.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct QueueKind {
-    /// Cancelling the last consumer would then delete it with its messages.
-    pub(crate) may_auto_delete: bool,
-    pub(crate) may_be_stream: bool,
-    pub(crate) is_stream: bool,
+impl From<Malformed> for Failure {
+    fn from(malformed: Malformed) -> Failure {
+        Failure::temporary(format!("the server sent a {malformed}"))
+    }
 }
 
-pub(crate) struct Connection {
-    pub(crate) wire: Wire,
+impl From<FrameError> for Failure {
+    fn from(error: FrameError) -> Failure {
+        Failure::refused(format!("the server does not speak AMQP 0-9-1: {error}"))
+    }
+}
+
+/// The failure for the reply code and text with which a server has closed a channel or a connection.
+pub fn closing_failure(code: u16, text: &str) -> Failure {
+    let (text, is_refusal) =
+        (format!("{code} {text}"), matches!(code, 402..=406 | 503 | 530 | 540));
+    if is_refusal { Failure::refused(text) } else { Failure::temporary(text) }
+}
+
+/// Compatible brokers, this one included, give RabbitMQ's name and version, but not its platform.
+fn rabbitmq_version(properties: &[u8]) -> Option<u32> {
+    table::find(properties, "platform").filter(|entry| entry.value.starts_with(b"Erlang"))?;
+    let version = String::from_utf8_lossy(table::find(properties, "version")?.value);
+    version.split('.').next()?.parse().ok()
+}
+
+/// A client connection without a task: its owner drives the wire.
+///
+/// A bridge uses one channel. Federation takes what arrives on any from [`Connection::receive`].
+pub struct Connection {
+    /// The socket with its buffers and heartbeats.
+    pub wire: Wire,
+    /// The encoded table of `connection.start`.
+    pub server_properties: Vec<u8>,
     pub(super) decoder: Decoder,
-    heartbeat: Duration,
+    pub(super) heartbeat: Duration,
     /// The largest payload of a frame that may be sent.
-    pub(crate) payload_max: usize,
+    pub(super) payload_max: usize,
     /// Why the server blocks publishers.
-    pub(crate) blocked: Option<String>,
+    pub(super) blocked: Option<String>,
+    rabbitmq: Option<u32>,
     /// The code with which the server has closed the channel.
     closed_with: Option<u16>,
 }
 
 impl Connection {
-    pub(crate) async fn open(cx: &Context, uris: &[Uri]) -> Result<Connection, Failure> {
-        cx.connect(uris, |wire, uri| Box::pin(Connection::log_in(cx, wire, uri))).await
-    }
-
-    async fn log_in(cx: &Context, wire: Wire, uri: &Uri) -> Result<Connection, Failure> {
-        let decoder = Decoder::new(cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX));
-        let heartbeat = Duration::from_secs(uri.heartbeat_s().into());
+    /// Waits for the server to introduce itself, so that it can be checked before it gets a password.
+    pub async fn start(wire: Wire, decoder: Decoder) -> Result<Connection, Failure> {
         let mut this = Connection {
             wire,
+            server_properties: Vec::new(),
             decoder,
-            heartbeat,
+            heartbeat: Duration::ZERO,
             payload_max: 0,
             blocked: None,
+            rabbitmq: None,
             closed_with: None,
         };
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
-        this.expect(method::START).await?;
-        let (mechanism, response) = cx.shared.config.sasl(&cx.vhost, uri)?;
-        let name = itself::connection_name(cx);
+        let start = this.expect(method::START).await?;
+        this.server_properties = client::server_properties(&start)?.to_vec();
+        this.rabbitmq = rabbitmq_version(&this.server_properties);
+        Ok(this)
+    }
+
+    /// Logs in with the secrets of `local_vhost`, and opens `vhost`. Returns the highest channel number.
+    pub async fn log_in(
+        &mut self,
+        (config, local_vhost): (&Config, &str),
+        (uri, vhost): (&AmqpUri, &str),
+        connection_name: &str,
+    ) -> Result<u16, Failure> {
+        let (mechanism, response) = config.login(local_vhost, uri)?;
         let login = Login {
             product: "Isthmus",
-            connection_name: &name,
+            connection_name,
             capabilities: &CAPABILITIES,
             mechanism,
             response: &response,
         };
-        login.write(&mut this.wire.output);
-        let frame_max = this.expect(method::TUNE).await?;
-        let limits = Limits { channels_max: 0, frame_max }.negotiate(method::CHANNEL);
-        this.payload_max = limits.frame_max as usize - frame::OVERHEAD_BYTES;
-        client::write_open(&mut this.wire.output, limits, uri.heartbeat_s(), uri.vhost());
-        this.wire.keep_alive(&HEARTBEAT, heartbeat);
-        this.expect(method::OPEN_OK).await?;
+        login.write(&mut self.wire.output);
+        let offer = Limits::read(&self.expect(method::TUNE).await?)?;
+        let limits = offer.negotiate(self.decoder.channels_max());
+        self.payload_max = limits.frame_max as usize - frame::OVERHEAD_BYTES;
+        self.heartbeat = Duration::from_secs(uri.heartbeat_s().into());
+        client::write_open(&mut self.wire.output, limits, uri.heartbeat_s(), vhost);
+        self.wire.keep_alive(&HEARTBEAT, self.heartbeat);
+        self.expect(method::OPEN_OK).await?;
+        Ok(limits.channels_max)
+    }
+
+    /// The next method or message that has arrived, with its channel. A close is confirmed.
+    pub fn receive(&mut self) -> Result<Option<(u16, Incoming)>, Failure> {
+        let next = self.decoder.next::<Failure>(&mut self.wire.input)?;
+        match &next {
+            Some((channel, Incoming::Closed(close, ..))) => {
+                method::write_on(&mut self.wire.output, *channel, reply_to(*close), &[])
+            }
+            Some((_, Incoming::Blocked(reason))) => self.blocked.clone_from(reason),
+            _ => {}
+        }
+        Ok(next)
+    }
+
+    /// Closes the connection, and waits for the server's reply.
+    pub async fn disconnect(&mut self, reason: &str) -> Result<(), Failure> {
+        client::write_close(&mut self.wire.output, 0, reason);
+        self.wire.note_progress();
+        loop {
+            match self.receive()? {
+                Some((_, Incoming::Method(method::CLOSE_OK, _))) => return Ok(()),
+                Some((0, Incoming::Closed(_, code, text))) => {
+                    return Err(closing_failure(code, &text));
+                }
+                Some(_) => {}
+                None => self.wire.exchange(true).await?,
+            }
+            self.wire.check_progress()?;
+        }
+    }
+
+    /// A bridge's connection, with its channel.
+    pub(crate) async fn open(cx: &Context, uris: &[Uri]) -> Result<Connection, Failure> {
+        cx.connect(uris, |wire, uri| Box::pin(Connection::open_at(cx, wire, uri))).await
+    }
+
+    async fn open_at(cx: &Context, wire: Wire, uri: &Uri) -> Result<Connection, Failure> {
+        let decoder = Decoder::new(CHANNEL, cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX));
+        let (mut this, name) =
+            (Connection::start(wire, decoder).await?, itself::connection_name(cx));
+        this.log_in((&cx.shared.config, &cx.vhost), (&AmqpUri(uri.clone()), uri.vhost()), &name)
+            .await?;
         itself::refuse(cx, &name).await?;
         this.open_channel().await?;
         Ok(this)
@@ -100,16 +172,19 @@ impl Connection {
 
     /// The major version, if the server is RabbitMQ.
     pub(crate) fn rabbitmq(&self) -> Option<u32> {
-        self.decoder.rabbitmq
+        self.rabbitmq
     }
 
+    /// The server's name, unless it is the one that all clusters of earlier releases have.
     pub(crate) fn cluster_name(&self) -> Option<String> {
-        self.decoder.cluster_name.clone()
+        let name = table::find(&self.server_properties, "cluster_name")?;
+        (name.kind == b'S' && name.value != b"isthmus")
+            .then(|| String::from_utf8_lossy(name.value).into_owned())
     }
 
     pub(crate) async fn open_channel(&mut self) -> Result<(), Failure> {
         self.closed_with = None;
-        self.call(method::CHANNEL_OPEN, &[Name("")]).await.map(drop)
+        self.run(method::CHANNEL_OPEN, &[Name("")]).await
     }
 
     /// Whether the server has closed the channel, and not the connection, with `code`.
@@ -126,22 +201,14 @@ impl Connection {
         method::write(&mut self.wire.output, method, arguments);
     }
 
-    /// Sends a method and waits for its reply.
-    pub(crate) async fn call(
-        &mut self,
-        method: MethodId,
-        arguments: &[Argument<'_>],
-    ) -> Result<u32, Failure> {
-        self.send(method, arguments);
-        self.expect(reply_to(method)).await
-    }
-
-    /// Waits for `wanted`, and discards what comes before it.
-    pub(crate) async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
+    /// Waits for `wanted`, and returns its arguments. Discards what comes before it.
+    pub(crate) async fn expect(&mut self, wanted: MethodId) -> Result<Bytes, Failure> {
         self.wire.note_progress();
         loop {
             match self.poll()? {
-                Some(Event::Method(method, number)) if method == wanted => return Ok(number),
+                Some(Incoming::Method(method, arguments)) if method == wanted => {
+                    return Ok(arguments);
+                }
                 Some(_) => {}
                 None => self.wire.exchange(true).await?,
             }
@@ -149,25 +216,19 @@ impl Connection {
         }
     }
 
-    /// The next event that has arrived. A closed channel or connection is a failure.
-    pub(crate) fn poll(&mut self) -> Result<Option<Event>, Failure> {
-        let event = self.decoder.next(&mut self.wire.input)?;
-        match &event {
-            Some(Event::Closed { method, code, text }) => {
-                self.send(reply_to(*method), &[]);
-                self.closed_with = (*method == method::CHANNEL_CLOSE).then_some(*code);
-                let text = format!("{code} {text}");
-                let is_refusal = matches!(code, 402..=406 | 530);
-                return Err(if is_refusal {
-                    Failure::refused(text)
-                } else {
-                    Failure::temporary(text)
-                });
+    /// As [`Connection::receive`], for one channel. A close or an oversized message is a failure.
+    pub(crate) fn poll(&mut self) -> Result<Option<Incoming>, Failure> {
+        let next = self.receive()?.map(|(_, incoming)| incoming);
+        let skipped_bytes = match &next {
+            Some(Incoming::Closed(close, code, text)) => {
+                self.closed_with = (*close == method::CHANNEL_CLOSE).then_some(*code);
+                return Err(closing_failure(*code, text));
             }
-            Some(Event::Blocked(reason)) => self.blocked.clone_from(reason),
-            _ => {}
-        }
-        Ok(event)
+            Some(Incoming::Delivery(delivery)) => delivery.skipped_bytes,
+            _ => self.decoder.skipping(CHANNEL),
+        };
+        let Some(size) = skipped_bytes else { return Ok(next) };
+        Err(Failure::refused(format!("a message has {size} bytes; raise limits.message_bytes_max")))
     }
 
     /// Acknowledges `tags` so that closing the channel does not undo it. The channel stays
@@ -181,115 +242,36 @@ impl Connection {
             self.send(TX_SELECT, &[]);
         }
         for tag in tags {
-            deliver::ack(&mut self.wire.output, method::CHANNEL, *tag, false);
+            deliver::ack(&mut self.wire.output, CHANNEL, *tag, false);
         }
-        if is_transacted { self.call(TX_COMMIT, &[]).await.map(drop) } else { Ok(()) }
+        if is_transacted { self.run(TX_COMMIT, &[]).await } else { Ok(()) }
     }
 
-    /// Asks how many messages `queue` has.
-    pub(crate) fn look_up(&mut self, queue: &str) {
+    /// Asks how many messages `queue` has, without waiting for the reply.
+    pub(crate) fn ask_for_backlog(&mut self, queue: &str) {
         self.send(
             method::DECLARE,
             &[TICKET, Name(queue), Bits(PASSIVE), Fields(&Table::default())],
         );
     }
 
-    /// Fails if there is no such exchange.
-    pub(crate) async fn look_up_exchange(&mut self, name: &str) -> Result<u32, Failure> {
-        let none = Table::default();
-        self.call(
-            method::EXCHANGE_DECLARE,
-            &[TICKET, Name(name), Name("direct"), Bits(PASSIVE), Fields(&none)],
-        )
-        .await
+    /// The reply says that the server has processed all acknowledgements. It requeues the other messages.
+    pub(crate) async fn close_channel(&mut self, reason: &str) -> Result<(), Failure> {
+        client::write_close(&mut self.wire.output, CHANNEL, reason);
+        self.expect(method::CHANNEL_CLOSE_OK).await.map(drop)
     }
 
-    /// Declares `queue` if it is missing, and returns how many messages it has.
-    pub(crate) async fn ensure_queue(
-        &mut self,
-        queue: &Queue,
-        is_test: bool,
-    ) -> Result<u32, Failure> {
-        self.look_up(&queue.name);
-        let found = self.expect(method::DECLARE_OK).await;
-        if queue.is_predeclared || !self.is_closed_with(ReplyCode::NotFound) {
-            return found;
-        }
-        self.open_channel().await?;
-        if is_test {
-            return Ok(0);
-        }
-        self.call(
-            method::DECLARE,
-            &[TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)],
-        )
-        .await
-    }
-
-    /// Waits until `queue` has no consumer, at most until the server must have noticed a lost
-    /// connection. Returns how many messages it has then.
-    pub(crate) async fn wait_for_lost_consumers(&mut self, queue: &str) -> Result<u32, Failure> {
-        let timeout = self.heartbeat * LOST_AFTER_HEARTBEATS;
-        let (deadline, mut is_logged) = (Instant::now() + timeout, false);
-        loop {
-            self.look_up(queue);
-            let messages = self.expect(method::DECLARE_OK).await?;
-            if self.decoder.consumers == 0 || Instant::now() >= deadline {
-                return Ok(messages);
-            }
-            if !std::mem::replace(&mut is_logged, true) {
-                tracing::info!(
-                    queue,
-                    seconds = timeout.as_secs(),
-                    "the source queue has another consumer, which may be a lost connection; waiting for it to leave, to keep strict order"
-                );
-            }
-            sleep(CONSUMERS_CHECK_INTERVAL).await;
-        }
-    }
-
-    /// The queue's consumers at the last look-up.
-    pub(crate) fn consumers(&self) -> u32 {
-        self.decoder.consumers
-    }
-
-    /// Finds out what an existing queue is. AMQP tells that only by refusing a declaration that differs.
-    pub(crate) async fn kind_of(&mut self, queue: &Queue) -> Result<QueueKind, Failure> {
-        let declare = [TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)];
-        let refusal = match self.call(method::DECLARE, &declare).await {
-            Ok(_) => {
-                let is_stream = declares_stream(&queue.arguments);
-                return Ok(QueueKind {
-                    may_auto_delete: false,
-                    may_be_stream: is_stream,
-                    is_stream,
-                });
-            }
-            Err(failure) if self.closed_with.is_none() => return Err(failure),
-            Err(failure) => failure.text,
-        };
-        let is_unknown = !self.is_closed_with(ReplyCode::PreconditionFailed);
-        self.open_channel().await?;
-        // Only the first difference is named, and these two are checked first.
-        let differs = |argument: &str| refusal.contains(&format!("arg '{argument}'"));
-        let is_temporary = differs("durable") || differs("auto_delete");
-        let actual = refusal.rsplit_once("current is").map_or("", |(_, actual)| actual);
-        let is_queue = differs("x-queue-type")
-            && ["quorum", "classic"].iter().any(|kind| actual.contains(kind));
-        Ok(QueueKind {
-            may_auto_delete: is_temporary || is_unknown,
-            may_be_stream: !is_temporary && !is_queue,
-            is_stream: differs("x-queue-type") && actual.contains("stream")
-                || differs(MAX_AGE) && !actual.contains("none"),
-        })
-    }
-
-    /// Closes the channel first: its reply says that the server has processed all acknowledgements.
     pub(crate) async fn close(mut self) -> Result<(), Failure> {
-        let goodbye = [Short(200), Name("bridge stopped"), Short(0), Short(0)];
-        if self.closed_with.is_none() {
-            self.call(method::CHANNEL_CLOSE, &goodbye).await?;
+        if self.is_open() {
+            self.close_channel("bridge stopped").await?;
         }
-        self.call(method::CLOSE, &goodbye).await.map(drop)
+        self.disconnect("bridge stopped").await
+    }
+}
+
+impl Calls for Connection {
+    fn call(&mut self, method: MethodId, arguments: &[Argument<'_>]) -> Work<'_, Bytes> {
+        self.send(method, arguments);
+        Box::pin(self.expect(reply_to(method)))
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
+use isthmus_amqp091::client::{self, Delivery, HEADER_BYTES, Incoming};
 use isthmus_amqp091::codec::fields::Fields as Properties;
-use isthmus_amqp091::codec::frame;
 use isthmus_model::Table;
 
+use super::calls::Calls;
 use super::connection::Connection;
-use super::decode::{Content, Event};
 use super::head;
 use crate::context::Context;
 use crate::definition::{Queue, Uri};
@@ -25,10 +25,6 @@ use crate::wire::longest_transfer;
 
 const MANDATORY: u8 = 1;
 const DURABLE_AUTO_DELETE: u8 = 0b110;
-
-/// A content header begins with the class, a weight of 0, and 8 bytes for the body's size.
-const HEADER_START: [u8; 4] = [0, 60, 0, 0];
-const HEADER_BYTES: usize = HEADER_START.len() + 8;
 
 struct AmqpDestination {
     cx: Arc<Context>,
@@ -51,10 +47,8 @@ struct Rollback {
     may_impersonate: Option<bool>,
 }
 
-async fn declare_fanout(connection: &mut Connection, name: &str) -> Result<u32, Failure> {
-    let none = Table::default();
-    let declare = [TICKET, Name(name), Name("fanout"), Bits(DURABLE_AUTO_DELETE), Fields(&none)];
-    connection.call(method::EXCHANGE_DECLARE, &declare).await
+async fn declare_fanout(connection: &mut Connection, name: &str) -> Result<(), Failure> {
+    connection.declare_exchange(name, "fanout", DURABLE_AUTO_DELETE, &Table::default()).await
 }
 
 /// What the server has confirmed on this connection.
@@ -102,8 +96,8 @@ pub(crate) async fn open(
     let mut connection = Connection::open(cx, uris).await?;
     *cx.meter.destination_cluster.lock() = connection.cluster_name();
     let found = match (queue, cx.definition.changes.fixed_exchange()) {
-        (Some(queue), _) => connection.ensure_queue(queue, cx.is_test).await,
-        (None, None | Some("")) => Ok(0),
+        (Some(queue), _) => connection.ensure_queue(queue, cx.is_test).await.map(drop),
+        (None, None | Some("")) => Ok(()),
         (None, Some(exchange)) => connection.look_up_exchange(exchange).await,
     };
     match found {
@@ -111,14 +105,12 @@ pub(crate) async fn open(
         Err(_) if connection.is_closed_with(ReplyCode::AccessRefused) => {
             connection.open_channel().await?
         }
-        found => found.map(drop)?,
+        found => found?,
     }
     let mut rollback = None;
     if let (Some(exchange), Some(queue), false) = (rollback_exchange(cx), queue, cx.is_test) {
         declare_fanout(&mut connection, &exchange).await?;
-        let none = Table::default();
-        let bind = [TICKET, Name(&queue.name), Name(&exchange), Name(""), Bits(0), Fields(&none)];
-        connection.call(method::BIND, &bind).await?;
+        connection.bind_queue(&queue.name, &exchange, "").await?;
         let (queue, entrances) = (queue.name.clone(), BTreeSet::new());
         rollback = Some(Rollback { queue, exchange, entrances, may_impersonate: None });
     }
@@ -140,7 +132,7 @@ pub(crate) async fn open(
 pub(crate) async fn retire(cx: &Context, uris: &[Uri]) -> Result<(), Failure> {
     let Some(exchange) = rollback_exchange(cx) else { return Ok(()) };
     let mut connection = Connection::open(cx, uris).await?;
-    connection.call(method::EXCHANGE_DELETE, &[TICKET, Name(&exchange), Bits(0)]).await?;
+    connection.delete_exchange(&exchange).await?;
     connection.close().await
 }
 
@@ -243,7 +235,7 @@ impl AmqpDestination {
         ));
         while !unconfirmed.is_empty() {
             match self.connection.poll()? {
-                Some(Event::Confirm { tag, multiple, is_ack }) => {
+                Some(Incoming::Confirm { tag, multiple, is_ack }) => {
                     for (_, (at, _)) in
                         unconfirmed.extract_if(if multiple { 0 } else { tag }..=tag, |_, _| true)
                     {
@@ -256,10 +248,10 @@ impl AmqpDestination {
                     self.cx.meter.note_confirmation();
                 }
                 // Opening the destination again declares the queue.
-                Some(Event::Content(_)) if self.has_queue => {
+                Some(Incoming::Delivery(_)) if self.has_queue => {
                     return Err(Failure::unroutable(&batch[0]));
                 }
-                Some(Event::Content(returned)) => {
+                Some(Incoming::Delivery(returned)) => {
                     mark_returned(&returned, &unconfirmed, batch, verdicts)?
                 }
                 Some(_) => {}
@@ -284,34 +276,26 @@ impl AmqpDestination {
 }
 
 fn write_content(connection: &mut Connection, head: &[u8], body: &[u8]) {
-    let out = &mut connection.wire.output;
-    frame::write(out, frame::HEADER, CHANNEL, |out| {
-        out.extend_from_slice(&HEADER_START);
-        out.extend_from_slice(&(body.len() as u64).to_be_bytes());
-        out.extend_from_slice(head);
-    });
-    for piece in body.chunks(connection.payload_max) {
-        frame::write(out, frame::BODY, CHANNEL, |out| out.extend_from_slice(piece));
-    }
+    client::write_content(&mut connection.wire.output, CHANNEL, head, body, connection.payload_max);
 }
 
 /// A return has no tag, so its message is found by its content. If the server has changed the head,
 /// all with the same address and body count as returned: a duplicate is better than a loss.
 fn mark_returned(
-    returned: &Content,
+    returned: &Delivery,
     unconfirmed: &Unconfirmed,
     batch: &[Message],
     verdicts: &mut [Verdict],
 ) -> Result<(), Failure> {
     let alike = unconfirmed.values().filter(|(at, _)| {
         let Message { exchange, routing_key, body, .. } = &batch[*at];
-        *routing_key == returned.routing_key
-            && *exchange == returned.exchange
+        returned.routing_key == *routing_key
+            && returned.exchange == *exchange
             && *body == returned.body
     });
     let exact = alike
         .clone()
-        .find(|(at, head)| verdicts[*at] == Verdict::InDoubt && *head == returned.head);
+        .find(|(at, head)| verdicts[*at] == Verdict::InDoubt && returned.head == *head);
     let marked: Vec<_> = exact.map_or_else(|| alike.collect(), |exact| vec![exact]);
     for (at, _) in &marked {
         verdicts[*at] = Verdict::Retry(Failure::unroutable(&batch[*at]));

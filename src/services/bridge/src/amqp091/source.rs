@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
+use isthmus_amqp091::client::{Delivery, Incoming, queue_counts};
 use isthmus_amqp091::codec::deliver;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::convert::to_neutral;
 use isthmus_model::{EncodingId, Table};
 use tokio::time::{Instant, sleep_until};
 
-use super::connection::{Connection, QueueKind};
+use super::calls::Calls;
+use super::connection::Connection;
 use super::consumer::Consumer;
-use super::decode::{Content, Event};
+use super::queues::QueueKind;
 use crate::context::Context;
 use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
@@ -101,20 +103,7 @@ pub(crate) async fn open(
     }
     let reads_once = reading.is_some();
     if let Some((exchange, key)) = from.binding.as_ref().filter(|_| !cx.is_test) {
-        let none = Table::default();
-        connection
-            .call(
-                method::BIND,
-                &[
-                    TICKET,
-                    Name(&from.queue.name),
-                    Name(exchange),
-                    Name(key),
-                    Bits(0),
-                    Fields(&none),
-                ],
-            )
-            .await?;
+        connection.bind_queue(&from.queue.name, exchange, key).await?;
     }
     let kind =
         if cx.is_test { QueueKind::default() } else { connection.kind_of(&from.queue).await? };
@@ -174,34 +163,30 @@ pub(crate) async fn retire(
     };
     let (mut connection, none) = (Connection::open(cx, uris).await?, Table::default());
     if deletes {
-        connection.call(method::DELETE, &[TICKET, Name(&queue.name), Bits(IF_UNUSED)]).await?;
+        connection.delete_queue(&queue.name, IF_UNUSED).await?;
     } else {
-        connection
-            .call(
-                method::UNBIND,
-                &[TICKET, Name(&queue.name), Name(&exchange), Name(&key), Fields(&none)],
-            )
-            .await?;
+        let unbind = [TICKET, Name(&queue.name), Name(&exchange), Name(&key), Fields(&none)];
+        connection.call(method::UNBIND, &unbind).await?;
     }
     connection.close().await
 }
 
 /// The message of a delivery.
-pub(crate) fn message(cx: &Context, content: Content) -> Message {
-    let Content { tag, redelivered, exchange, routing_key, head, body } = content;
+pub(crate) fn message(cx: &Context, delivery: Delivery) -> Message {
+    let Delivery { tag, redelivered, exchange, routing_key, head, body, .. } = delivery;
     let mut message = Message {
-        exchange,
-        routing_key,
+        exchange: String::from_utf8_lossy(&exchange).into_owned(),
+        routing_key: String::from_utf8_lossy(&routing_key).into_owned(),
         properties: to_neutral(&head),
         rejection: Head::read(&head).err().map(|error| format!("it has a {error}")),
-        head: Some((EncodingId::AMQP_0_9_1, head.into())),
+        head: Some((EncodingId::AMQP_0_9_1, head)),
         keeps_head: cx.definition.migration.is_some(),
-        body: body.into(),
+        body,
         redelivered,
         ..Message::default()
     };
     message.keeps_head &= message.rejection.is_none();
-    message.receipt = Receipt { tag: tag.unwrap_or(0), id: message.publishers_id() };
+    message.receipt = Receipt { tag, id: message.publishers_id() };
     if cx.definition.migration.is_some() {
         rabbitmq::forms::unwrap(&mut message, cx.env().now_ms());
     }
@@ -211,12 +196,12 @@ pub(crate) fn message(cx: &Context, content: Content) -> Message {
 }
 
 impl AmqpSource {
-    fn deliver(&mut self, content: Content) -> Result<(), Failure> {
-        let tag = content.tag.filter(|tag| *tag > self.last_tag);
+    fn deliver(&mut self, delivery: Delivery) -> Result<(), Failure> {
+        let tag = Some(delivery.tag).filter(|tag| *tag > self.last_tag);
         self.last_tag =
             tag.ok_or_else(|| Failure::temporary("the server reused a delivery tag"))?;
         if self.counts_deliveries {
-            let headers = content.redelivered.then(|| to_neutral(&content.head).headers);
+            let headers = delivery.redelivered.then(|| to_neutral(&delivery.head).headers);
             let returns = deliveries::returns(|name| headers.as_ref()?.get(name)?.as_i64());
             self.cx.meter.deliveries.lock().receive(returns);
             if returns > 0 {
@@ -224,7 +209,7 @@ impl AmqpSource {
                 self.confirms_progress = false;
             }
         }
-        let mut message = message(&self.cx, content);
+        let mut message = message(&self.cx, delivery);
         if let Some(position) = &mut self.position {
             position.deliver(&mut message);
         }
@@ -288,7 +273,7 @@ impl AmqpSource {
             self.confirming = Some(std::mem::take(&mut self.acknowledged));
             self.confirms_progress =
                 std::mem::take(&mut self.has_progressed) && self.returned.is_empty();
-            self.connection.look_up(&self.from.queue.name);
+            self.connection.ask_for_backlog(&self.from.queue.name);
         }
     }
 }
@@ -326,21 +311,21 @@ impl Source for AmqpSource {
             }
             loop {
                 match self.connection.poll().map_err(|it| self.explain(it))? {
-                    Some(Event::Content(content)) => self.deliver(content)?,
-                    Some(Event::Method(method::DECLARE_OK, backlog)) => {
-                        self.backlog = backlog;
+                    Some(Incoming::Delivery(delivery)) => self.deliver(delivery)?,
+                    Some(Incoming::Method(method::DECLARE_OK, arguments)) => {
+                        self.backlog = queue_counts(&arguments)?.0;
                         if std::mem::take(&mut self.confirms_progress) {
-                            let is_empty = backlog == 0 && self.consumer.unacknowledged == 0;
+                            let is_empty = self.backlog == 0 && self.consumer.unacknowledged == 0;
                             self.cx.meter.deliveries.lock().confirm(is_empty);
                         }
                         return Ok(Received::Confirmed(self.confirming.take().unwrap_or_default()));
                     }
-                    Some(Event::Method(method::CANCEL, _)) => {
+                    Some(Incoming::Method(method::CANCEL, _)) => {
                         return Err(Failure::temporary(
                             "the server cancelled the consumer; its queue was deleted or has moved",
                         ));
                     }
-                    Some(Event::Method(method::CANCEL_OK, _)) => {
+                    Some(Incoming::Method(method::CANCEL_OK, _)) => {
                         self.consumer.is_cancelling = false;
                         self.adjust_consumer();
                     }

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Long, LongLong, Name, Short};
 use isthmus_amqp091::client::method::{self, TICKET};
+use isthmus_amqp091::client::{Delivery, Incoming};
 use isthmus_model::{BindingDef, Table, Value};
 
+use super::calls::Calls;
 use super::connection::Connection;
-use super::decode::{Content, Event};
 use crate::end::Failure;
 
 pub(crate) const LENGTH_MAX: u32 = 1000;
@@ -59,8 +60,7 @@ impl Taps {
     /// Call it first. The anchor's name is the prefix.
     pub(crate) async fn declare_anchor(&mut self) -> Result<(), Failure> {
         let arguments = texts(&[("x-queue-type", "classic"), PURPOSE]);
-        let declare = [TICKET, Name(&self.prefix), Bits(EXCLUSIVE), Fields(&arguments)];
-        self.connection.call(method::DECLARE, &declare).await.map(drop)
+        self.connection.declare_queue(&self.prefix, EXCLUSIVE, &arguments).await.map(drop)
     }
 
     /// Declares an exchange that ends with `queue`. Its binding key is the queue's name.
@@ -70,12 +70,8 @@ impl Taps {
         arguments: &Table,
         queue: &str,
     ) -> Result<(), Failure> {
-        let declare =
-            [TICKET, Name(name), Name(kind), Bits(AUTO_DELETE_INTERNAL), Fields(arguments)];
-        self.connection.call(method::EXCHANGE_DECLARE, &declare).await?;
-        let none = Table::default();
-        let bind = [TICKET, Name(queue), Name(name), Name(queue), Bits(0), Fields(&none)];
-        self.connection.call(method::BIND, &bind).await.map(drop)
+        self.connection.declare_exchange(name, kind, AUTO_DELETE_INTERNAL, arguments).await?;
+        self.connection.bind_queue(queue, name, queue).await
     }
 
     /// Its arguments override policies, which could make a full tap reject publishes, or dead-letter
@@ -93,8 +89,7 @@ impl Taps {
         ];
         let arguments = Table(arguments.map(|(key, value)| (key.to_owned(), value)).into());
         // Recent releases refuse a transient queue that is not exclusive.
-        let declare = [TICKET, Name(&name), Bits(DURABLE), Fields(&arguments)];
-        self.connection.call(method::DECLARE, &declare).await?;
+        self.connection.declare_queue(&name, DURABLE, &arguments).await?;
         let (inlet, outlet, anchor) =
             (self.inlet(number), format!("{name}.out"), self.prefix.clone());
         self.declare_exchange((&outlet, "fanout"), &Table::default(), &name).await?;
@@ -106,18 +101,17 @@ impl Taps {
         let (name, BindingDef { source, routing_key, arguments, .. }) = (self.inlet(number), like);
         let bind =
             [TICKET, Name(&name), Name(source), Name(routing_key), Bits(0), Fields(arguments)];
-        self.connection.call(method::EXCHANGE_BIND, &bind).await.map(drop)
+        self.connection.run(method::EXCHANGE_BIND, &bind).await
     }
 
     /// Call it before [`Taps::consume`].
     pub(crate) async fn backlog(&mut self, number: usize) -> Result<u32, Failure> {
-        self.connection.look_up(&self.name(number));
-        self.connection.expect(method::DECLARE_OK).await
+        let name = self.name(number);
+        Ok(self.connection.look_up_queue(&name).await?.0)
     }
 
     pub(crate) fn consume(&mut self, number: usize) {
         let (name, tag, none) = (self.name(number), number.to_string(), Table::default());
-        self.connection.decoder.consumer_tag.get_or_insert_default();
         self.connection.send(method::QOS, &[Long(0), Short(PREFETCH), Bits(0)]);
         let consume = [TICKET, Name(&name), Name(&tag), Bits(NO_WAIT), Fields(&none)];
         self.connection.send(method::CONSUME, &consume);
@@ -136,21 +130,21 @@ impl Taps {
         tokio::time::sleep(CONFIRM_PAUSE).await;
         for number in 0..count {
             let name = self.name(number);
-            self.connection.call(method::DELETE, &[TICKET, Name(&name), Bits(0)]).await?;
+            self.connection.delete_queue(&name, 0).await?;
         }
         self.connection.close().await
     }
 
     /// The next copy, with the number of its tap. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Result<(usize, Content), Failure> {
+    pub(crate) async fn next(&mut self) -> Result<(usize, Delivery), Failure> {
         loop {
             match self.connection.poll()? {
-                Some(Event::Content(content)) => {
-                    let consumer = self.connection.decoder.consumer_tag.as_deref();
-                    let number = String::from_utf8_lossy(consumer.unwrap_or_default()).parse();
-                    if let (Ok(number), Some(tag)) = (number, content.tag) {
-                        self.connection.send(method::ACK, &[LongLong(tag), Bits(0)]);
-                        return Ok((number, content));
+                Some(Incoming::Delivery(delivery)) if !delivery.is_returned => {
+                    let consumer =
+                        String::from_utf8_lossy(self.connection.decoder.consumer_tag()).parse();
+                    if let Ok(number) = consumer {
+                        self.connection.send(method::ACK, &[LongLong(delivery.tag), Bits(0)]);
+                        return Ok((number, delivery));
                     }
                 }
                 Some(_) => {}

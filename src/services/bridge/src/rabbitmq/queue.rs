@@ -11,8 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp10::codec::ACCEPTED;
-use isthmus_amqp091::client::method;
-use isthmus_amqp091::client::method::Argument::{Name, Short};
 use isthmus_model::Note;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -21,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::take::Seen;
 use super::readers::Link;
 use super::{DEFAULT_DELIVERY_LIMIT, NAME_THE_PROTOCOL, deliveries};
+use crate::amqp091::calls::Calls;
 use crate::amqp091::connection::Connection;
 use crate::context::Context;
 use crate::definition::migration::{Published, Reading};
@@ -225,8 +224,7 @@ impl Rounds {
 
     async fn report(&mut self, settled: Vec<Id>) -> Result<(), Failure> {
         self.channel.commit_acknowledgements(&std::mem::take(&mut self.stored)).await?;
-        self.channel.look_up(&self.queue);
-        let backlog = self.channel.expect(method::DECLARE_OK).await?;
+        let (backlog, _) = self.channel.look_up_queue(&self.queue).await?;
         self.backlog = backlog;
         self.reports.send(Report::Settled(settled, backlog)).ok();
         self.counted_at = Instant::now();
@@ -237,9 +235,8 @@ impl Rounds {
     async fn check_mismatch(&mut self) -> Result<(), Failure> {
         // A quorum queue counts the round's cancelled consumer until its messages are acknowledged.
         if self.reads_twice && self.unsettled.is_empty() && Instant::now() >= self.next_check {
-            self.channel.look_up(&self.queue);
-            self.channel.expect(method::DECLARE_OK).await?;
-            let has_competitors = self.channel.consumers() > u32::from(self.link.is_attached);
+            let (_, consumers) = self.channel.look_up_queue(&self.queue).await?;
+            let has_competitors = consumers > u32::from(self.link.is_attached);
             self.cx.meter.lock().may_mismatch =
                 std::mem::take(&mut self.has_redeliveries) || has_competitors;
             self.next_check = Instant::now() + COUNT_INTERVAL;
@@ -254,9 +251,7 @@ impl Rounds {
         self.report(settled).await?;
         if std::mem::take(&mut self.has_strays) {
             // `basic.nack` may send them to the end of the queue.
-            self.channel
-                .call(method::CHANNEL_CLOSE, &[Short(200), Name(""), Short(0), Short(0)])
-                .await?;
+            self.channel.close_channel("").await?;
             self.channel.open_channel().await?;
             sleep(REQUEUE_PAUSE).await;
         }

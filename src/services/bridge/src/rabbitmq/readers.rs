@@ -8,10 +8,11 @@ use isthmus_amqp10::codec::{
 };
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Long, Name, Short};
 use isthmus_amqp091::client::method::{self, TICKET};
+use isthmus_amqp091::client::{Delivery, Incoming};
 use isthmus_model::Table;
 use tokio::time::timeout;
 
-use crate::amqp091::decode::{Content, Event};
+use crate::amqp091::calls::Calls;
 use crate::context::Context;
 use crate::definition::Uri;
 use crate::end::Failure;
@@ -29,7 +30,7 @@ pub(super) async fn fetch(
     connection: &mut amqp091::connection::Connection,
     queue: &str,
     count: u16,
-) -> Result<Vec<Content>, Failure> {
+) -> Result<Vec<Delivery>, Failure> {
     let (mut taken, none) = (Vec::new(), Table::default());
     if count == 0 {
         return Ok(taken);
@@ -44,21 +45,21 @@ pub(super) async fn fetch(
     loop {
         let mut is_done = false;
         match connection.poll()? {
-            Some(Event::Content(content)) => {
+            Some(Incoming::Delivery(delivery)) => {
                 connection.wire.note_progress();
-                taken.push(content);
+                taken.push(delivery);
                 is_done = taken.len() == usize::from(count);
             }
-            Some(Event::Method(method::DECLARE_OK, _)) => {
+            Some(Incoming::Method(method::DECLARE_OK, _)) => {
                 is_done = asked_at.take() == Some(taken.len())
             }
-            Some(Event::Method(method::CANCEL_OK, _)) => return Ok(taken),
+            Some(Incoming::Method(method::CANCEL_OK, _)) => return Ok(taken),
             Some(_) => {}
             None => match timeout(SILENCE, connection.wire.exchange(true)).await {
                 Ok(moved) => moved?,
                 Err(_) if is_cancelled || asked_at.is_some() => connection.wire.check_progress()?,
                 Err(_) => {
-                    connection.look_up(queue);
+                    connection.ask_for_backlog(queue);
                     asked_at = Some(taken.len());
                 }
             },

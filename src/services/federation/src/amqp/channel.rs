@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_amqp091::client::Delivery;
 use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Long, LongLong, Name, Short};
-use isthmus_amqp091::client::method::{self, MethodId, TICKET, write_on};
-use isthmus_amqp091::codec::Reader;
-use isthmus_bridge::Failure;
+use isthmus_amqp091::client::method::{self, MethodId, PASSIVE, TICKET, write_on};
+use isthmus_amqp091::client::{Delivery, queue_counts};
+use isthmus_bridge::remote::Calls;
+use isthmus_bridge::{Failure, Work};
 use isthmus_model::Table;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -20,9 +20,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// About how many bytes [`Channel::take`] returns at the most.
 const TAKEN_BYTES_MAX: usize = 4 << 20;
-
-/// The bit of `queue.declare` and `exchange.declare` that only asks.
-const PASSIVE: u8 = 1;
 
 /// The bit of `basic.consume` that asks for no reply.
 const CONSUME_NO_WAIT: u8 = 8;
@@ -55,13 +52,6 @@ pub(crate) struct Channel {
     closed: Option<(Option<u16>, Failure)>,
     /// Whether the upstream has cancelled a consumer, which ends the channel's use.
     pub(crate) was_cancelled: bool,
-}
-
-/// The numbers of messages and consumers in `queue.declare-ok`.
-fn counts(arguments: &[u8]) -> Result<(u32, u32), Failure> {
-    let mut r = Reader::new(arguments);
-    r.short_string()?;
-    Ok((r.u32()?, r.u32()?))
 }
 
 impl Channel {
@@ -126,17 +116,6 @@ impl Channel {
         self.connection.requests.send(Request::Write(self.number, frame)).ok();
     }
 
-    /// Sends a method, and returns the arguments of its reply.
-    pub(crate) async fn call(
-        &mut self,
-        method: MethodId,
-        arguments: &[Argument<'_>],
-    ) -> Result<Bytes, Failure> {
-        self.reply = None;
-        self.send(method, arguments);
-        self.expect(method::reply_to(method)).await
-    }
-
     async fn expect(&mut self, wanted: MethodId) -> Result<Bytes, Failure> {
         let reply = async {
             loop {
@@ -175,7 +154,7 @@ impl Channel {
             }
             Event::Method(method::DECLARE_OK, arguments) if self.lookups > 0 => {
                 self.lookups -= 1;
-                self.backlog = counts(&arguments).ok().map(|(messages, _)| messages);
+                self.backlog = queue_counts(&arguments).ok().map(|(messages, _)| messages);
             }
             Event::Method(method, arguments) => self.reply = Some((method, arguments)),
         }
@@ -241,45 +220,6 @@ impl Channel {
         self.backlog.take()
     }
 
-    /// Declares a queue, and returns its numbers of messages and consumers.
-    pub(crate) async fn declare_queue(
-        &mut self,
-        name: &str,
-        bits: u8,
-        arguments: &Table,
-    ) -> Result<(u32, u32), Failure> {
-        counts(
-            &self
-                .call(method::DECLARE, &[TICKET, Name(name), Bits(bits), Fields(arguments)])
-                .await?,
-        )
-    }
-
-    /// The same for a queue that must exist. Its reply also says that all earlier methods have succeeded.
-    pub(crate) async fn look_up_queue(&mut self, name: &str) -> Result<(u32, u32), Failure> {
-        self.declare_queue(name, PASSIVE, &Table::default()).await
-    }
-
-    pub(crate) async fn declare_exchange(
-        &mut self,
-        name: &str,
-        kind: &str,
-        bits: u8,
-        arguments: &Table,
-    ) -> Result<(), Failure> {
-        let declare = [TICKET, Name(name), Name(kind), Bits(bits), Fields(arguments)];
-        self.call(method::EXCHANGE_DECLARE, &declare).await.map(drop)
-    }
-
-    pub(crate) async fn look_up_exchange(&mut self, name: &str) -> Result<(), Failure> {
-        self.declare_exchange(name, "direct", PASSIVE, &Table::default()).await
-    }
-
-    /// Succeeds also if there is no such exchange.
-    pub(crate) async fn delete_exchange(&mut self, name: &str) -> Result<(), Failure> {
-        self.call(method::EXCHANGE_DELETE, &[TICKET, Name(name), Bits(0)]).await.map(drop)
-    }
-
     /// Turns the failure with this reply code into `None`, and opens the channel again.
     pub(crate) async fn unless<T>(
         &mut self,
@@ -290,6 +230,14 @@ impl Channel {
             Err(_) if self.closed_with() == Some(code) => self.reopen().await.map(|()| None),
             result => result.map(Some),
         }
+    }
+}
+
+impl Calls for Channel {
+    fn call(&mut self, method: MethodId, arguments: &[Argument<'_>]) -> Work<'_, Bytes> {
+        self.reply = None;
+        self.send(method, arguments);
+        Box::pin(self.expect(method::reply_to(method)))
     }
 }
 

@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_amqp091::client::method::Argument::{Name, Short};
+use isthmus_amqp091::client::method::Argument::Name;
 use isthmus_amqp091::client::method::{self, MethodId, write_on};
-use isthmus_amqp091::client::{Delivery, Incoming};
+use isthmus_amqp091::client::{Delivery, Incoming, OUT_OF_ORDER, write_close};
 use isthmus_bridge::Failure;
-use isthmus_bridge::remote::Wire;
+use isthmus_bridge::remote::{AmqpConnection, closing_failure};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, timeout};
 
-use super::decode::{Decoder, closed};
 use super::login::Server;
+use crate::link::NOT_FOUND;
 
 /// The connection is not read while its links hold this many bytes that are not stored yet.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -79,16 +79,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn start(wire: Wire, server: Server, body_bytes_max: u64) -> Arc<Connection> {
+    pub(super) fn start(client: AmqpConnection, server: Server) -> Arc<Connection> {
         let (requests, receiver) = unbounded_channel();
         let free_channels = Mutex::new((1..=server.channels_max).rev().collect());
         let accounts = Arc::new(Accounts { free_channels, ..Accounts::default() });
-        let task = Task {
-            wire,
-            decoder: Decoder::new(body_bytes_max),
-            channels: BTreeMap::new(),
-            accounts: Arc::clone(&accounts),
-        };
+        let task = Task { client, channels: BTreeMap::new(), accounts: Arc::clone(&accounts) };
         isthmus_tasks::reported(
             "federation-connection",
             task.run(receiver, Arc::clone(&server.uri)),
@@ -131,8 +126,7 @@ enum ChannelState {
 }
 
 struct Task {
-    wire: Wire,
-    decoder: Decoder,
+    client: AmqpConnection,
     channels: BTreeMap<u16, ChannelState>,
     accounts: Arc<Accounts>,
 }
@@ -154,7 +148,7 @@ impl Task {
                 }
             }
         }
-        timeout(CLOSE_TIMEOUT, self.wire.flush()).await.ok();
+        timeout(CLOSE_TIMEOUT, self.client.wire.flush()).await.ok();
     }
 
     async fn serve(
@@ -170,30 +164,18 @@ impl Task {
                     None => break,
                 },
                 () = self.accounts.released.notified(), if !reads => {}
-                exchanged = self.wire.exchange(reads) => {
+                exchanged = self.client.wire.exchange(reads) => {
                     self.sort()?;
                     exchanged.map_err(|failure| (None, failure))?;
                 }
             }
         }
-        write_on(
-            &mut self.wire.output,
-            0,
-            method::CLOSE,
-            &[Short(200), Name("no links left"), Short(0), Short(0)],
-        );
-        // The server closes the socket after its reply.
-        let goodbye = async {
-            while self.wire.exchange(true).await.is_ok() {
-                self.wire.input.clear();
-            }
-        };
-        timeout(CLOSE_TIMEOUT, goodbye).await.ok();
+        timeout(CLOSE_TIMEOUT, self.client.disconnect("no links left")).await.ok();
         Ok(())
     }
 
     fn request(&mut self, request: Request) {
-        let output = &mut self.wire.output;
+        let output = &mut self.client.wire.output;
         match request {
             Request::Open(number, events) => {
                 self.channels.insert(number, ChannelState::Open(events));
@@ -205,14 +187,7 @@ impl Task {
                 }
             }
             Request::Release(number) => match self.channels.insert(number, ChannelState::Closing) {
-                Some(ChannelState::Open(_)) => {
-                    write_on(
-                        output,
-                        number,
-                        method::CHANNEL_CLOSE,
-                        &[Short(200), Name("link stopped"), Short(0), Short(0)],
-                    );
-                }
+                Some(ChannelState::Open(_)) => write_close(output, number, "link stopped"),
                 _ => self.free(number),
             },
         }
@@ -225,50 +200,56 @@ impl Task {
 
     /// Passes on what has arrived, with neighbouring deliveries of a channel as one event.
     fn sort(&mut self) -> Result<(), (Option<u16>, Failure)> {
-        let mut received = Vec::new();
-        let decoded = self
-            .decoder
-            .decode(&mut self.wire.input, |number, incoming| received.push((number, incoming)));
-        let mut received = received.into_iter().peekable();
-        while let Some((number, incoming)) = received.next() {
-            let event = match incoming {
-                Incoming::Delivery(first) => {
-                    let mut run = vec![first];
-                    let is_of_run = |(next, incoming): &(u16, Incoming)| {
-                        *next == number && matches!(incoming, Incoming::Delivery(_))
-                    };
-                    while let Some((_, Incoming::Delivery(delivery))) = received.next_if(is_of_run)
-                    {
-                        run.push(delivery);
-                    }
-                    let bytes = run.iter().map(Delivery::bytes).sum();
-                    self.accounts.held_bytes.fetch_add(bytes, Ordering::Relaxed);
-                    Event::Deliveries(run, Held(Arc::clone(&self.accounts), bytes))
-                }
-                Incoming::Method(method @ (method::CLOSE | method::CHANNEL_CLOSE), arguments) => {
-                    write_on(&mut self.wire.output, number, method::reply_to(method), &[]);
-                    let (code, failure) = closed(&arguments);
-                    if method == method::CLOSE {
-                        return Err((Some(code), failure));
-                    }
-                    if let Some(state) = self.channels.get_mut(&number)
-                        && let ChannelState::Open(events) = state
-                    {
-                        events.send(Event::Closed(Some(code), failure)).ok();
-                        *state = ChannelState::Closed;
-                    }
-                    continue;
-                }
-                Incoming::Method(method, arguments) => Event::Method(method, arguments),
+        let (mut run_number, mut run) = (0, Vec::new());
+        loop {
+            let next = self.client.receive();
+            if !matches!(&next, Ok(Some((number, Incoming::Delivery(_)))) if *number == run_number)
+            {
+                self.deliver(run_number, std::mem::take(&mut run));
+            }
+            let Some((number, incoming)) = next.map_err(|failure| (None, failure))? else {
+                return Ok(());
             };
-            match (self.channels.get(&number), event) {
-                (Some(ChannelState::Open(events)), event) => drop(events.send(event)),
-                (Some(ChannelState::Closing), Event::Method(method::CHANNEL_CLOSE_OK, _)) => {
+            match (incoming, self.channels.get(&number)) {
+                // Links publish nothing.
+                (Incoming::Delivery(delivery), _) if delivery.is_returned => {
+                    return Err((None, OUT_OF_ORDER.into()));
+                }
+                (Incoming::Delivery(delivery), _) => {
+                    run_number = number;
+                    run.push(delivery);
+                }
+                (Incoming::Closed(method::CLOSE, code, text), _) => {
+                    return Err((Some(code), closed(code, &text)));
+                }
+                (Incoming::Closed(_, code, text), Some(ChannelState::Open(events))) => {
+                    events.send(Event::Closed(Some(code), closed(code, &text))).ok();
+                    self.channels.insert(number, ChannelState::Closed);
+                }
+                (Incoming::Method(method, arguments), Some(ChannelState::Open(events))) => {
+                    events.send(Event::Method(method, arguments)).ok();
+                }
+                (Incoming::Method(method::CHANNEL_CLOSE_OK, _), Some(ChannelState::Closing)) => {
                     self.free(number)
                 }
                 _ => {}
             }
         }
-        decoded.map_err(|failure| (None, failure))
     }
+
+    fn deliver(&self, number: u16, run: Vec<Delivery>) {
+        if !run.is_empty()
+            && let Some(ChannelState::Open(events)) = self.channels.get(&number)
+        {
+            let bytes = run.iter().map(Delivery::bytes).sum();
+            self.accounts.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+            events.send(Event::Deliveries(run, Held(Arc::clone(&self.accounts), bytes))).ok();
+        }
+    }
+}
+
+/// A link's next attempt declares what is missing, so that needs no operator.
+fn closed(code: u16, text: &str) -> Failure {
+    let failure = closing_failure(code, text);
+    if code == NOT_FOUND { Failure::temporary(failure.text()) } else { failure }
 }

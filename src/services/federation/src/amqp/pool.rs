@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isthmus_bridge::remote::{OVERSIZED_BYTES_MAX, Trust};
+use isthmus_bridge::remote::Trust;
 use isthmus_bridge::{Failure, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -103,6 +103,6 @@ async fn open(
     upstream: &Upstream,
     cluster: &str,
 ) -> Result<Arc<Connection>, Failure> {
-    let (wire, server) = connect(options, upstream, cluster).await?;
-    Ok(Connection::start(wire, server, options.message_bytes_max.max(OVERSIZED_BYTES_MAX)))
+    let (client, server) = connect(options, upstream, cluster).await?;
+    Ok(Connection::start(client, server))
 }

@@ -20,7 +20,7 @@ use isthmus_model::{Table, Value};
 use super::record::Record;
 use super::wanted::{BOUND_FROM, Binding};
 use super::{Link, NOT_FOUND, PRECONDITION_FAILED};
-use crate::amqp::{Channel, Server};
+use crate::amqp::{Calls, Channel, Server};
 
 /// Durable, auto-delete and internal.
 const EXCHANGE_BITS: u8 = 2 | 4 | 8;

@@ -12,7 +12,7 @@ use isthmus_model::{Lifetime, QueueDescription, Table, Value};
 use super::bindings::table_of;
 use super::queue::DURABLE;
 use super::{Link, NOT_FOUND};
-use crate::amqp::Channel;
+use crate::amqp::{Calls, Channel};
 
 /// Retry queues form chains, in which each dead-letters to the next.
 const CHAIN_MAX: usize = 16;

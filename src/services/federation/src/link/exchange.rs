@@ -11,7 +11,7 @@ use super::forward::Forwarder;
 use super::recent::Recent;
 use super::record::Record;
 use super::{Link, NOT_FOUND, PRECONDITION_FAILED};
-use crate::amqp::Channel;
+use crate::amqp::{Calls, Channel};
 
 const DURABLE: u8 = 2;
 const AUTO_DELETE: u8 = 4;

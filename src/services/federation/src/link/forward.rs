@@ -15,7 +15,7 @@ use super::convert::{Converter, Message};
 use super::poison::{self, DeadLetterQueue};
 use super::recent::Recent;
 use super::{Link, replies};
-use crate::amqp::{Channel, Delivery, Server};
+use crate::amqp::{Calls, Channel, Delivery, Server};
 
 /// The first and the longest pause while this broker refuses a message.
 const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];

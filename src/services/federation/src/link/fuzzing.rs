@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use isthmus_amqp091::client::{Decoder, Incoming};
 use isthmus_api::federation::LinkKind;
+use isthmus_bridge::Failure;
 use isthmus_bridge::remote::Trust;
 use isthmus_model::{Batch, Encodings, Value};
 
@@ -11,7 +13,7 @@ use super::convert::Converter;
 use super::forward::batches_of;
 use super::replies::{Address, Path};
 use super::{Object, ObjectKey, Plan};
-use crate::amqp::{Decoder, Delivery, Incoming, Server, closed};
+use crate::amqp::{Delivery, Server};
 use crate::upstream::{Settings, Upstream, read_set};
 
 /// Decodes `bytes` as an upstream's frames, and converts each delivery as every kind of link does.
@@ -21,19 +23,9 @@ use crate::upstream::{Settings, Upstream, read_set};
 /// If a parser does, if frames decode differently when they arrive in pieces, or if a link would
 /// store a malformed message.
 pub fn frames(bytes: &[u8], encodings: Encodings) -> Vec<Arc<Batch>> {
-    let (whole, is_valid) = decoded(bytes, usize::MAX);
-    // A malformed frame also discards the valid ones that arrived with it.
-    if is_valid {
-        assert_eq!(format!("{whole:?}"), format!("{:?}", decoded(bytes, 3).0));
-    }
-    let mut batches = Vec::new();
-    for incoming in whole {
-        match incoming {
-            Incoming::Delivery(delivery) => batches.extend(converted(&delivery, encodings)),
-            Incoming::Method(_, arguments) => drop(closed(&arguments)),
-        }
-    }
-    batches
+    let whole = deliveries(bytes, usize::MAX);
+    assert_eq!(whole, deliveries(bytes, 3));
+    whole.iter().flat_map(|delivery| converted(delivery, encodings)).collect()
 }
 
 /// The same for one delivery.
@@ -59,13 +51,20 @@ pub fn parameter(value: &Value) {
     read_set(value).ok();
 }
 
-fn decoded(bytes: &[u8], piece_bytes: usize) -> (Vec<Incoming>, bool) {
-    let (mut decoder, mut input, mut all) = (Decoder::new(1 << 10), BytesMut::new(), Vec::new());
-    let is_valid = bytes.chunks(piece_bytes).all(|piece| {
+fn deliveries(bytes: &[u8], piece_bytes: usize) -> Vec<Delivery> {
+    let mut decoder = Decoder::new(u16::MAX, 1 << 10).sharing_input();
+    let (mut input, mut all) = (BytesMut::new(), Vec::new());
+    for piece in bytes.chunks(piece_bytes) {
         input.extend_from_slice(piece);
-        decoder.decode(&mut input, |_, incoming| all.push(incoming)).is_ok()
-    });
-    (all, is_valid)
+        while let Some(next) = decoder.next::<Failure>(&mut input).transpose() {
+            match next {
+                Ok((_, Incoming::Delivery(delivery))) => all.push(delivery),
+                Ok(_) => {}
+                Err(_) => return all,
+            }
+        }
+    }
+    all
 }
 
 fn converted(delivery: &Delivery, encodings: Encodings) -> Vec<Arc<Batch>> {

@@ -54,7 +54,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// How often a deleted link tries to clean up, and the pause in between.
 const RETIRE_ATTEMPTS: u32 = 12;
 
-const NOT_FOUND: u16 = 404;
+pub(crate) const NOT_FOUND: u16 = 404;
 const PRECONDITION_FAILED: u16 = 406;
 
 /// A flag that is set once, and that one task waits for.

@@ -16,7 +16,7 @@ use super::forward::Forwarder;
 use super::recent::Recent;
 use super::record::Record;
 use super::{Link, NOT_FOUND, PRECONDITION_FAILED};
-use crate::amqp::Channel;
+use crate::amqp::{Calls, Channel};
 
 pub(super) const DURABLE: u8 = 2;
 

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use isthmus_amqp091::client::method::Argument::{Bits, Name};
-use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_api::federation::LinkKind;
 use isthmus_bridge::Failure;
 use isthmus_model::internal::{FEDERATION_PREFIX, MESH_PREFIX};
@@ -11,7 +9,7 @@ use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value
 
 use super::NOT_FOUND;
 use super::plan::{ObjectKey, Plan};
-use crate::amqp::Channel;
+use crate::amqp::{Calls, Channel};
 use crate::service::Shared;
 use crate::supervisor::View;
 use crate::upstream::Upstream;
@@ -172,9 +170,7 @@ impl Record {
             None => {}
             // The count leaves out unacknowledged messages.
             Some((0, 1..)) => return Err(Failure::temporary(HAS_CONSUMER)),
-            Some((0, 0)) => {
-                drop(channel.call(method::DELETE, &[TICKET, Name(&self.name), Bits(0)]).await?)
-            }
+            Some((0, 0)) => channel.delete_queue(&self.name, 0).await?,
             Some((messages, _)) => tracing::warn!(
                 upstream = &*self.upstream,
                 queue = &*self.name,

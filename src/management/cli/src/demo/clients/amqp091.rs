@@ -2,10 +2,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use isthmus_amqp091::client::method::Argument::{self, Bits, Long, LongLong, Name, Short};
 use isthmus_amqp091::client::method::{self, CHANNEL, MethodId, TICKET};
-use isthmus_amqp091::client::{self, ChannelDecoder, Incoming, Limits, Login};
+use isthmus_amqp091::client::{self, Decoder, Incoming, Limits, Login};
 use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::{frame, table};
 use isthmus_model::{Table, Value};
@@ -18,7 +18,7 @@ const HEARTBEAT_S: u16 = 60;
 
 pub(crate) struct Amqp091 {
     wire: Wire,
-    decoder: ChannelDecoder,
+    decoder: Decoder,
     name: String,
     delivery_tag: u64,
 }
@@ -40,15 +40,15 @@ impl Amqp091 {
             Ok(frame::next(input, FRAME_BYTES_MAX)?.map(|frame| frame.wire_len()))
         };
         let bytes = self.wire.read(length).await?;
-        let Some(frame) = frame::next(&bytes, FRAME_BYTES_MAX)? else { return Ok(None) };
-        match self.decoder.decode(&frame, |part| bytes.slice_ref(part))? {
-            Some(Incoming::Method(method::CLOSE | method::CHANNEL_CLOSE, arguments)) => {
-                Err(client::close_reason(&arguments)?.1.into())
-            }
+        let decoded: Outcome<_> = self.decoder.next(&mut BytesMut::from(&bytes[..]));
+        match decoded?.map(|(_, incoming)| incoming) {
+            Some(Incoming::Closed(_, _, text)) => Err(text.into()),
             Some(Incoming::Method(method::CANCEL, _)) => {
                 Err("the broker cancelled the consumer".into())
             }
-            Some(Incoming::Method(method::NACK, _)) => Err("the broker refused a message".into()),
+            Some(Incoming::Confirm { is_ack: false, .. }) => {
+                Err("the broker refused a message".into())
+            }
             other => Ok(other),
         }
     }
@@ -67,7 +67,7 @@ impl Amqp091 {
 
 impl Client for Amqp091 {
     async fn connect(site: &Site, app: &App) -> Outcome<Self> {
-        let (wire, decoder) = (Wire::connect(site, app).await?, ChannelDecoder::new(u64::MAX));
+        let (wire, decoder) = (Wire::connect(site, app).await?, Decoder::new(CHANNEL, u64::MAX));
         let mut this = Amqp091 { wire, decoder, name: app.name.clone(), delivery_tag: 0 };
         this.wire.output.extend(frame::PROTOCOL_HEADER);
         let login = Login {
@@ -78,7 +78,7 @@ impl Client for Amqp091 {
             response: &format!("\0{}\0{}", app.protocol.user(), site.password),
         };
         login.write(&mut this.wire.output);
-        let limits = Limits::read(&this.expect(method::TUNE).await?)?;
+        let limits = Limits::read(&this.expect(method::TUNE).await?)?.negotiate(CHANNEL);
         client::write_open(&mut this.wire.output, limits, HEARTBEAT_S, VHOST);
         this.wire.heartbeat = &client::HEARTBEAT;
         this.expect(method::OPEN_OK).await?;
@@ -111,13 +111,16 @@ impl Client for Amqp091 {
         }
         .write();
         self.send(method::PUBLISH, &[TICKET, Name(exchange), Name(message.kind), Bits(0)]);
-        frame::write(&mut self.wire.output, frame::HEADER, CHANNEL, |out| {
-            out.extend([method::PUBLISH.0.to_be_bytes(), [0, 0]].concat());
-            out.extend((body.len() as u64).to_be_bytes());
-            out.extend(properties);
-        });
-        frame::write(&mut self.wire.output, frame::BODY, CHANNEL, |out| out.extend(body.bytes()));
-        self.expect(method::ACK).await.map(drop)
+        let payload_max = frame::MIN_MAX_BYTES as usize - frame::OVERHEAD_BYTES;
+        client::write_content(
+            &mut self.wire.output,
+            CHANNEL,
+            &properties,
+            body.as_bytes(),
+            payload_max,
+        );
+        while !matches!(self.read().await?, Some(Incoming::Confirm { .. })) {}
+        Ok(())
     }
 
     async fn receive(&mut self) -> Outcome<Vec<u8>> {
@@ -136,7 +139,7 @@ impl Client for Amqp091 {
     }
 
     async fn close(mut self) {
-        self.send(method::CLOSE, &[Short(200), Name("demo stopped"), Short(0), Short(0)]);
+        client::write_close(&mut self.wire.output, 0, "demo stopped");
         self.wire.close().await;
     }
 }

@@ -1,9 +1,8 @@
 //! A connection to an old broker, beside those of its moves.
 
-use isthmus_amqp091::client::method;
-
 use super::inventory::{Id, Object};
 use super::rabbitmq;
+use crate::amqp091::calls::Calls;
 use crate::amqp091::connection::Connection;
 use crate::context::Context;
 use crate::definition::Input;
@@ -36,12 +35,11 @@ impl OldConnection {
     /// The ready messages of a RabbitMQ queue, without the delay of its statistics.
     pub(super) async fn count(&mut self, queue: &str) -> Option<u64> {
         let Self::RabbitMq(connection) = self else { return None };
-        connection.look_up(queue);
-        let count = connection.expect(method::DECLARE_OK).await.ok();
+        let count = connection.look_up_queue(queue).await.ok();
         if count.is_none() {
             connection.open_channel().await.ok();
         }
-        count.map(u64::from)
+        count.map(|(messages, _)| messages.into())
     }
 
     pub(in crate::migration) async fn close(self) {

@@ -10,6 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
 use super::inventory::{Exchange, Id, Inventory, Object};
+use crate::amqp091::calls::Calls;
 use crate::amqp091::connection::Connection;
 use crate::end::Failure;
 use crate::migration::survey::Management;
@@ -179,5 +180,5 @@ pub(super) async fn create(
     if arguments.iter().any(|it| matches!(it, Name(name) if name.len() > usize::from(u8::MAX))) {
         return Err(Failure::refused("a name or key is longer than 255 bytes"));
     }
-    connection.call(method, &arguments).await.map(drop)
+    connection.run(method, &arguments).await
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_amqp091::client::Delivery;
 use isthmus_amqp091::convert::{from_neutral, to_neutral};
 use isthmus_amqp091::{Amqp091Encoding, ReplyCode};
 use isthmus_model::{Batch, BindingDef, Encoding, EncodingId};
@@ -14,7 +15,6 @@ use super::report::Compared;
 use super::routing::stored;
 use super::{OTHER_BROKER, Run, TAPS_MAX, TOO_MANY};
 use crate::amqp091::connection::Connection;
-use crate::amqp091::decode::Content;
 use crate::amqp091::source::message;
 use crate::amqp091::tap::{BYTES_MAX, LENGTH_MAX, Taps};
 use crate::definition::Uri;
@@ -161,19 +161,20 @@ impl Observer<'_> {
         while Instant::now() < deadline
             && let Ok(copy) = timeout_at(deadline, self.remote.next()).await
         {
-            let (number, content) = copy?;
-            self.compare(number, content, is_late);
+            let (number, delivery) = copy?;
+            self.compare(number, delivery, is_late);
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
 
-    fn compare(&mut self, number: usize, content: Content, is_late: bool) {
+    fn compare(&mut self, number: usize, delivery: Delivery, is_late: bool) {
         let Some(queue) = self.queues.get(number) else { return };
         let Some(tap) = self.taps.get_mut(queue) else { return };
         let (Run { cx, here, report, .. }, is_early) = (self.run, tap.early > 0);
-        let address = (content.exchange.clone(), content.routing_key.clone());
-        let (head, body) = (content.head.clone(), content.body.clone());
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let address = (text(&delivery.exchange), text(&delivery.routing_key));
+        let (head, body) = (delivery.head.clone(), delivery.body.clone());
         tap.early = tap.early.saturating_sub(1);
         (tap.messages, tap.bytes) = (tap.messages + 1, tap.bytes + body.len());
         if let Some(arrivals) = tap.arrivals(&address) {
@@ -183,7 +184,7 @@ impl Observer<'_> {
         if is_early || is_late {
             return;
         }
-        let message = message(cx, content);
+        let message = message(cx, delivery);
         let ((exchange, key), batch) = (&address, stored(cx, &message));
         let route = here.route(cx, &batch, exchange, key);
         let described = format!("a message to '{exchange}' with key '{key}'");

@@ -6,11 +6,11 @@
 use std::collections::{HashMap, VecDeque};
 
 use isthmus_amqp10::codec::Sections;
+use isthmus_amqp091::client::Delivery as Content;
 use isthmus_amqp091::convert::to_neutral;
 use tokio::time::sleep;
 
 use super::{Delivery, REQUEUE_PAUSE, Round, Rounds};
-use crate::amqp091::decode::Content;
 use crate::end::{Cause, Failure};
 use crate::message::{Id, Message, hash};
 use crate::rabbitmq::deliveries::returns;
@@ -148,9 +148,10 @@ impl Rounds {
     }
 
     /// A delivery over AMQP 0-9-1.
-    fn second_form(&self, mut content: Content) -> (Delivery, Message) {
-        forms::remove_delivery_counts(&mut content.head);
-        let message = amqp091::source::message(&self.cx, content);
+    fn second_form(&self, content: Content) -> (Delivery, Message) {
+        let mut head = Vec::from(content.head);
+        forms::remove_delivery_counts(&mut head);
+        let message = amqp091::source::message(&self.cx, Content { head: head.into(), ..content });
         (Delivery::Amqp091(message.receipt.tag), message)
     }
 
@@ -208,7 +209,10 @@ impl Rounds {
             count += 1;
         }
         for content in fetch(&mut self.channel, &self.queue, count).await? {
-            let keys = [Some(fingerprint(&content.routing_key, &content.body)), None];
+            let keys = [
+                Some(fingerprint(&String::from_utf8_lossy(&content.routing_key), &content.body)),
+                None,
+            ];
             // A first delivery cannot be a message that this round has returned.
             let found = keys.iter().filter(|_| content.redelivered).find_map(|key| {
                 let alike = awaited.get_mut(key)?;

@@ -31,7 +31,7 @@ pub(crate) use self::routes::Routes;
 use self::routes::{Answer, Question};
 use super::convert::Message;
 use super::{Inputs, Link, NOT_FOUND, Object, ObjectKey, Plan, Task};
-use crate::amqp::Channel;
+use crate::amqp::{Calls, Channel};
 use crate::service::Shared;
 use crate::supervisor::View;
 

@@ -11,7 +11,7 @@ use isthmus_model::{RecordFlags, Value};
 use super::address::{Address, Path};
 use super::proxy::{batches_for, buffer_arguments};
 use super::{prepare, routes};
-use crate::amqp::Delivery;
+use crate::amqp::{Calls, Delivery};
 use crate::link::Link;
 use crate::link::bindings::table_of;
 use crate::link::convert::{Converter, Message};
