@@ -30,7 +30,7 @@ pub struct Delivery {
     pub routing_key: Bytes,
     /// The encoded properties.
     pub head: Bytes,
-    /// Incomplete if `skipped_bytes` is set.
+    /// Empty if `skipped_bytes` is set.
     pub body: Bytes,
     /// The size of a body that is above the limit, and was skipped.
     pub skipped_bytes: Option<u64>,
@@ -159,10 +159,12 @@ impl Decoder {
             }
             (frame::BODY, Some(missing)) if len <= missing => {
                 partial.missing = Some(missing - len);
-                if len == missing && partial.parts.is_empty() {
-                    partial.delivery.body = keep(frame.payload);
-                } else if partial.delivery.skipped_bytes.is_none() {
-                    partial.parts.extend_from_slice(frame.payload);
+                match partial.delivery.skipped_bytes {
+                    Some(_) => {}
+                    None if len == missing && partial.parts.is_empty() => {
+                        partial.delivery.body = keep(frame.payload)
+                    }
+                    None => partial.parts.extend_from_slice(frame.payload),
                 }
             }
             _ => return Err(OUT_OF_ORDER),

@@ -24,20 +24,6 @@ const TAKEN_BYTES_MAX: usize = 4 << 20;
 /// The bit of `basic.consume` that asks for no reply.
 const CONSUME_NO_WAIT: u8 = 8;
 
-/// Deliveries, which count against their connection's limit until they are dropped.
-#[derive(Default)]
-pub(crate) struct Taken {
-    pub(crate) deliveries: Vec<Delivery>,
-    _held: Vec<Held>,
-}
-
-impl Taken {
-    /// The deliveries, and what counts them.
-    pub(crate) fn split(self) -> (Vec<Delivery>, Vec<Held>) {
-        (self.deliveries, self._held)
-    }
-}
-
 /// Dropping it closes the channel, and the upstream requeues what was not acknowledged.
 pub(crate) struct Channel {
     pub(crate) connection: Arc<Connection>,
@@ -165,22 +151,22 @@ impl Channel {
         if self.inbox.is_empty() || self.closed.is_some() { self.hear().await } else { Ok(()) }
     }
 
-    /// The next deliveries that have arrived, in order.
-    pub(crate) fn take(&mut self) -> Taken {
+    /// The next deliveries that have arrived, in order, and what counts them against the connection's limit.
+    pub(crate) fn take(&mut self) -> (Vec<Delivery>, Vec<Held>) {
         while self.closed.is_none()
             && let Ok(event) = self.events.try_recv()
         {
             self.absorb(event);
         }
-        let (mut taken, mut bytes) = (Taken::default(), 0);
+        let (mut deliveries, mut all_held, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < TAKEN_BYTES_MAX
             && let Some((run, held)) = self.inbox.pop_front()
         {
             bytes += run.iter().map(Delivery::bytes).sum::<usize>();
-            taken.deliveries.extend(run);
-            taken._held.push(held);
+            deliveries.extend(run);
+            all_held.push(held);
         }
-        taken
+        (deliveries, all_held)
     }
 
     /// Acknowledges all deliveries up to `tag`.

@@ -54,7 +54,7 @@ impl<'l> Forwarder<'l> {
 
     /// Stores the deliveries that have arrived, and returns how many there were.
     pub(super) async fn store(&mut self, channel: &mut Channel) -> Result<usize, Failure> {
-        let (deliveries, mut held) = channel.take().split();
+        let (deliveries, mut held) = channel.take();
         let count = deliveries.iter().take_while(|each| each.skipped_bytes.is_none()).count();
         let mut left = convert(self.link, &self.converter, &deliveries[..count], self.recent);
         let dropped = (count - left.len()) as u64;

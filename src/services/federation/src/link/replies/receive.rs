@@ -34,9 +34,9 @@ pub(in crate::link) async fn run(link: &Link, recent: &mut Recent) -> Result<(),
     channel.consume(queue, &tag, plan.upstream.settings.prefetch, &arguments);
     link.recover();
     while link.unless_stopped(channel.ready()).await?.is_some() {
-        let taken = channel.take();
-        if let Some(last) = taken.deliveries.last() {
-            store(link, &converter, &taken.deliveries, recent).await?;
+        let (deliveries, _held) = channel.take();
+        if let Some(last) = deliveries.last() {
+            store(link, &converter, &deliveries, recent).await?;
             channel.acknowledge(last.tag);
         }
     }
