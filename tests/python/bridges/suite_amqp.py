@@ -195,6 +195,19 @@ def test_a_silent_destination_gets_a_new_connection(near: Site, far: Client, nam
     assert_at_least_once(far.take(name, 50), 50, repeated_max=50)
 
 
+def test_a_deduplicating_queue_confirms_repeated_messages(near, far, name):
+    far.declare(name, x_message_deduplication=True)
+    with Link(far.ports["amqp"]) as link:
+        near.bridge(name, src_queue=name, dest_uri=f"amqp://{link.address}", dest_queue=name)
+        near.wait_open(name)
+        link.muted.add("server")
+        near.publish(name, numbers(50))
+        until(lambda: far.count(name) > 0)
+        link.cut()
+        assert near.wait(name, forwarded=50)["counts"]["repeated"] > 0
+    assert far.bodies(name, 50) == numbers(50)
+
+
 def test_lost_acknowledgements_repeat_nothing(near: Site, far: Client, name: str) -> None:
     with Link(far.ports["amqp"]) as link:
         near.bridge(name, src_uri=f"amqp://{link.address}", src_queue=name, dest_queue=name)

@@ -29,7 +29,7 @@ def feed(site: Client, bridges: list[str], sources: list[tuple[Client, str]], ki
     before = site.wait(bridges[-1], "paused")["counts"]["forwarded"]
     for bridge in bridges:
         site.act(bridge, "resume")
-    until(lambda: site.status(bridges[-1])["counts"]["forwarded"] > before)
+    until(lambda: site.status(bridges[-1]), lambda now: now["counts"]["forwarded"] > before)
 
 
 def test_bridges_go_on_after_failovers(far: Site, sqs: Any, name: str, tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from with_rabbitmq import RabbitMq
 
 pytestmark = pytest.mark.bridge_peers
 
-NEED_ISTHMUS = ("selectors", "transient", "new_key", "_brokers", "alarm", "tls")
+NEED_ISTHMUS = ("selectors", "transient", "new_key", "_brokers", "alarm", "tls", "deduplicating")
 
 globals().update(
     (name, test)
