@@ -79,7 +79,8 @@ def test_a_stream_is_a_queue_of_its_type(stream_peer):
         eventually(lambda: expected.items() <= get(peer, path).items(), STATISTICS_S)
         [listed] = get(peer, "queues?page=1&name=api-typed")["items"]
         assert expected.items() <= listed.items()
-        assert listed["segments"] >= 0
+        # Its one message may not be in a segment yet.
+        assert listed["segments"] in (0, 1)
     assert ask(peer, "DELETE", f"{path}/contents").status == 400
     for mode in "ack_requeue_true", "ack_requeue_false":
         refused = ask(peer, "POST", f"{path}/get", {"count": 1, "ackmode": mode, "encoding": "auto"})
@@ -246,6 +247,8 @@ def test_messages_are_browsed_by_offset_and_time(stream_peer):
     assert get(peer, path) == {"messages": [], "next": None, "looked_at": 0, "remaining": 0}
     publish(peer, stream, [number.ljust(250_000) for number in numbers(30)])
     eventually(lambda: get(peer, f"streams/%2F/{stream}")["segments"])
+    [listed] = get(peer, f"queues?page=1&name={stream}")["items"]
+    assert listed["segments"] > 0
     time.sleep(0.01)
     publish(peer, stream, ["30"])
     seen, start = [], "first"
