@@ -1,6 +1,5 @@
 """The frameworks of shop.py, each with the broker that it moves from."""
 
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -63,11 +62,6 @@ def celery(directory: Path, *options: str) -> Iterator[Peer]:
     config = "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {0}\n"
     broker = RabbitMq(directory, config=config, plugins=("rabbitmq_management",), more_ports=1)
     with ExitStack() as stack:
-        # While it is down, a client could otherwise get one of its ports to connect from.
-        for port in (broker.amqp_port, broker.node_port, *broker.more_ports):
-            holder = stack.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", port))
         stack.callback(broker.start().stop)
         yield CeleryOnRabbitMq(broker, options)
 

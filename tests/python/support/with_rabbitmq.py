@@ -19,6 +19,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from ports import Ports
+
 READY_WITHIN_S = 90
 STOPPED_WITHIN_S = 30
 PREFIX = os.environ.get("RABBITMQ_PREFIX")
@@ -66,7 +68,9 @@ class RabbitMq:
                  plugins=("rabbitmq_consistent_hash_exchange",), more_ports=0, prefix=PREFIX):
         self.prefix = prefix
         self.directory = Path(directory)
-        ports = free_ports(3 + more_ports)
+        # It takes seconds to start, and other processes must not get its ports meanwhile.
+        self.reserved = Ports()
+        ports = self.reserved.take(3 + more_ports)
         self.amqp_port, self.node_port, own_epmd_port, *self.more_ports = ports
         self.process = None
         self.home = self.directory
