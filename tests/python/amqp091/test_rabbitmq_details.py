@@ -132,7 +132,7 @@ def test_a_consumer_timeout_closes_the_channel(own_isthmus: Broker) -> None:
 
 @pytest.mark.parametrize("by", ["default", "setting", "policy"])
 def test_a_key_is_held_while_its_message_is_queued(tmp_path: Path, by: str) -> None:
-    settings = {"amqp.deduplicate_while_queued": str(by == "setting").lower()}
+    settings = {"amqp.deduplicate_while_queued": str(by == "setting").lower(), "shutdown.drain_s": 1}
     with Broker(tmp_path / "data", settings) as broker:
         if by == "policy":
             api(broker, "policies/%2F/unique", {"pattern": "^jobs$", "definition": UNIQUE}, "PUT")

@@ -12,17 +12,20 @@ EXCLUDED = {"heavy", "serial", "sql", "browser", "jms", "mosquitto", "qpid", "to
 ENTRIES = pytest.StashKey[set[tuple[Path, str]]]()
 
 
-def read_entries() -> set[tuple[Path, str]]:
-    entries = set()
-    for number, line in enumerate(LIST.read_text().splitlines(), 1):
+def read_entries(listing: Path) -> list[tuple[Path, str]]:
+    """The files and functions of a list of tests, in its order."""
+    entries = []
+    for number, line in enumerate(listing.read_text().splitlines(), 1):
         if not line or line.startswith("#"):
             continue
         file, _, function = line.partition("::")
-        path = LIST.parent / file
+        path = listing.parent / file
         definition = f"def {function}(" if function else "def test_"
         if not path.is_file() or definition not in path.read_text():
-            raise pytest.UsageError(f"{LIST}:{number}: no such test: {line}. Update or remove it.")
-        entries.add((path, function))
+            raise pytest.UsageError(
+                f"{listing}:{number}: no such test: {line}. Update or remove it."
+            )
+        entries.append((path, function))
     return entries
 
 
@@ -31,7 +34,7 @@ def is_quick_run(config: pytest.Config) -> bool:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.stash[ENTRIES] = read_entries()
+    config.stash[ENTRIES] = set(read_entries(LIST))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
