@@ -15,6 +15,8 @@ EXPECTED = [
     ("heavy.xml", "a long form only"),
     ("heavy.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "waits for 30 s"),
+    ("peers-postgresql.xml", "a long form only"),
+    ("peers-postgresql.xml", "needs ISTHMUS_OLD_BIN*"),
     # The run against RabbitMQ leaves out what it does differently.
     ("peers.xml", "RabbitMQ *"),
     ("peers.xml", "no exchanges of this type"),

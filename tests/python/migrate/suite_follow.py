@@ -18,7 +18,7 @@ from rawstomp import Stomp
 from test_follow import consuming, wait_row
 from with_rabbitmq import RabbitMq
 
-pytestmark = [pytest.mark.soak_only, pytest.mark.rabbitmq4, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.migration_peers, pytest.mark.rabbitmq4, pytest.mark.timeout(900)]
 
 
 @pytest.fixture
@@ -163,7 +163,8 @@ def test_activemq_topic_moves_are_replaced_limited_and_deleted(tmp_path):
                 assert len(moves()) == 4
             until(moves, lambda names: names == ["topic://prices.>"], 60)
             until(lambda: len(old.read("DurableTopicSubscribers")) == 1)
-            assert old.read("InactiveDurableTopicSubscribers") == []
+            # A deleted move disconnects first, and then removes its subscription.
+            until(lambda: old.read("InactiveDurableTopicSubscribers"), lambda names: names == [])
 
 
 def test_activemq_topics_reach_subscribers_of_every_protocol(tmp_path):

@@ -11,7 +11,7 @@ from shop import Shop
 from shop_move import Move, create_plan, use_plan
 from shop_peers import celery, spring
 
-pytestmark = [pytest.mark.bridge_peers, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.migration_peers, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("start_peer", [celery, spring])

@@ -23,7 +23,9 @@ DEFAULT_SUITES = {
 }
 # These need a setup, so they run only if `-m` names the suite or an argument names the file.
 OPT_IN_SUITES = {
-    "bridge_peers": "bridges and moves with Debian's RabbitMQ, ActiveMQ, Mosquitto and tinyproxy",
+    "bridge_peers": "bridges with Debian's RabbitMQ, Mosquitto and tinyproxy",
+    "migration_peers": "migrations from Debian's RabbitMQ and ActiveMQ",
+    "postgresql": "Firehose with Debian's PostgreSQL",
     "devices": "Debian's HAProxy and embedded TLS libraries",
     "sdk_program": "the compiled SQS client that ISTHMUS_TEST_PROGRAM names",
     "flink": "comparisons with Apache Flink",

@@ -10,6 +10,7 @@ from broker import Broker
 from wire import connect
 
 from .objects import Bucket, Functions, settings
+from .programs import PostgreSql, running_postgresql
 
 
 @pytest.fixture(scope="package", autouse=True)
@@ -42,6 +43,12 @@ def bucket(s3: BaseClient) -> Bucket:
 @pytest.fixture(scope="session")
 def functions() -> Iterator[Functions]:
     with Functions().running() as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def postgresql(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PostgreSql]:
+    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as server:
         yield server
 
 

@@ -1,4 +1,4 @@
-"""Servers from conda-forge, for `make soak`."""
+"""Real destinations: Debian's PostgreSQL, and servers from conda-forge for `make soak`."""
 
 import contextlib
 import json
@@ -128,9 +128,18 @@ class PostgreSql:
         return False
 
 
+def postgresql_programs() -> Path:
+    """The folder with `postgres` and its tools. Debian keeps it off the PATH."""
+    if prefix := os.environ.get("ISTHMUS_TEST_POSTGRESQL"):
+        return Path(prefix) / "bin"
+    servers = list(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
+    assert servers, "PostgreSQL is not installed: run `make peers-postgresql`"
+    return max(servers, key=lambda path: float(path.parents[1].name)).parent
+
+
 @contextlib.contextmanager
 def running_postgresql(directory: Path) -> Iterator[PostgreSql]:
-    programs = installed("postgresql", "ISTHMUS_TEST_POSTGRESQL") / "bin"
+    programs = postgresql_programs()
     data, certificates = directory / "data", directory / "certificates"
     subprocess.run(
         [binary(), "certs", "dev", "--out", certificates], check=True, capture_output=True
@@ -158,6 +167,8 @@ def running_postgresql(directory: Path) -> Iterator[PostgreSql]:
             "listen_addresses": "127.0.0.1",
             "port": port,
             "unix_socket_directories": "",
+            # No test cuts its power, and its syncs would delay those of the brokers.
+            "fsync": "off",
             "ssl": "on",
             "ssl_cert_file": certificates / "server.pem",
             "ssl_key_file": certificates / "server.key",

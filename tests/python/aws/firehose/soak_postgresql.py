@@ -1,7 +1,8 @@
-"""For `make soak`: a real PostgreSQL, with TLS and SCRAM."""
+"""A real PostgreSQL, with TLS and SCRAM."""
 
 import contextlib
 import json
+import os
 import select
 import socket
 import socketserver
@@ -17,18 +18,17 @@ from sns.servers import Server
 from .cost import SHAPES, UNTIL_FLUSHED, assert_linear, put_at_once
 from .destinations import errors
 from .objects import PATIENCE_S, ROLE, settings
-from .programs import running_postgresql
 from .streams import DESTINATION_ID, DeliveryStream, client, from_kinesis
 
-pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.postgresql, pytest.mark.timeout(900)]
 
-KILLS = 20
+IS_SOAK = bool(os.environ.get("ISTHMUS_SOAK"))
+KILLS = 20 if IS_SOAK else 4
 
 
 @pytest.fixture(scope="module")
-def database(tmp_path_factory):
-    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as server:
-        yield server
+def database(postgresql):
+    return postgresql
 
 
 @pytest.fixture(scope="module")
@@ -156,6 +156,8 @@ def test_arrays_and_json_keep_their_values(broker, database, bucket, table, colu
 
 
 @SHAPES
+@pytest.mark.soak
+@pytest.mark.skipif(not IS_SOAK, reason="a long form only")
 def test_cpu_per_bad_record(broker, database, bucket, table, growth):
     name = table("n int NOT NULL")
     assert_linear(broker, lambda: to_json_table(broker, database, bucket, name, **UNTIL_FLUSHED), flush, b"{}", growth)
@@ -201,6 +203,7 @@ class Relay(Server):
         self.upstream, self.holds, self.tag = ("127.0.0.1", port), threading.Event(), b""
 
 
+@pytest.mark.soak
 def test_each_record_is_loaded_once_through_kills_before_and_after_the_commit(broker, database, bucket, table):
     name, source = table("n int"), Stream(client(broker, "kinesis"), 3)
     with Relay(database.port).running() as relay:

@@ -1,4 +1,4 @@
-"""For `make soak`: how records become rows of a real PostgreSQL."""
+"""How records become rows of a real PostgreSQL."""
 
 import time
 
@@ -11,20 +11,18 @@ from releases import release_binary_or_skip
 
 from .destinations import processing
 from .objects import PATIENCE_S, settings
-from .programs import running_postgresql
 from .streams import client, from_kinesis
 from .suite_operators import Operator
 from .tables import Table, encoded, import_legacy, set_options, update
 
-pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.postgresql, pytest.mark.timeout(300)]
 
 TEN = "2026-01-01 10:00:00"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as started:
-        yield started
+def server(postgresql):
+    return postgresql
 
 
 def reasons(broker, stream):

@@ -1,4 +1,4 @@
-"""For `make soak`: a real PostgreSQL that loses commits, and replays into it."""
+"""A real PostgreSQL that loses commits, and replays into it."""
 
 import subprocess
 import time
@@ -13,19 +13,17 @@ from kinesis.objects import Stream
 
 from .destinations import processing, processor
 from .objects import PATIENCE_S, settings
-from .programs import running_postgresql
 from .streams import client, from_kinesis
 from .suite_error_queue import settled
 from .suite_operators import Operator
 from .tables import Table, encoded, update
 
-pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.postgresql, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as started:
-        yield started
+def server(postgresql):
+    return postgresql
 
 
 @pytest.fixture
