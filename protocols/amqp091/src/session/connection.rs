@@ -64,6 +64,8 @@ pub(super) struct Peer {
     pub(super) channel_max: u16,
     /// Understands that a consumer is cancelled by the server.
     pub(super) cancel_notify: bool,
+    /// Whether it is a bridge or link of another Isthmus.
+    pub(super) is_isthmus: bool,
     /// Understands connection.blocked.
     pub(super) blocked: bool,
     /// Understands why a login fails.
@@ -99,6 +101,7 @@ impl Peer {
             frame_max,
             channel_max: 0,
             cancel_notify: false,
+            is_isthmus: false,
             blocked: false,
             authentication_failure_close: false,
         }
@@ -242,6 +245,8 @@ impl Amqp091Session {
             self.peer.blocked = has("connection.blocked");
             self.peer.authentication_failure_close = has("authentication_failure_close");
         }
+        self.peer.is_isthmus =
+            table::find(properties, "product").is_some_and(|it| it.value == b"Isthmus");
         self.peer.client_properties = properties.into();
         let mechanism = start.mechanism.as_str();
         let credentials = self.credentials(mechanism, start.response.as_bytes())?;

@@ -383,6 +383,8 @@ impl Amqp091Session {
             let vhost = &self.peer.vhost;
             match exception.refusal {
                 PublishRefusal::Unroutable => self.return_message(number, exception, record),
+                // A bridge cannot tell this nack from that of a full queue, and would keep retrying.
+                PublishRefusal::Duplicate if self.peer.is_isthmus => {}
                 PublishRefusal::Full | PublishRefusal::Duplicate | PublishRefusal::TooLarge => {
                     refused.push(exception.record)
                 }
