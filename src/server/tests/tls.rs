@@ -472,6 +472,20 @@ fn devices_are_equipped_renewed_and_revoked() {
 }
 
 #[test]
+fn a_certificate_that_ends_with_its_authority_is_due_for_renewal() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let certs = |words: &[&str]| {
+        let done = isthmus().arg("certs").args(words).arg("--dir").arg(dir.path()).output();
+        let done = done.expect("runs");
+        assert!(done.status.success(), "{words:?}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).expect("UTF-8")
+    };
+    certs(&["authority", "--name", "Works", "--validity", "10d"]);
+    certs(&["client", "device-1"]);
+    assert!(certs(&["list", "--within", "11d"]).contains("device-1"));
+}
+
+#[test]
 fn external_is_offered_with_a_client_certificate() {
     let authority = Authority::new();
     authority.issue("server", &["localhost"], 1);

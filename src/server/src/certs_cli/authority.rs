@@ -100,7 +100,7 @@ pub(super) struct Authority {
     dir: PathBuf,
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
-    until: SystemTime,
+    pub(super) until: SystemTime,
 }
 
 /// A certificate that was issued to a client.

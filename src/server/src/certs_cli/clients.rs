@@ -184,7 +184,7 @@ fn make(authority: &Authority, names: &[String], days: i64) -> Result<(), CertsE
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let serial = serial_number()?;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
-        let until = params.not_after.into();
+        let until = authority.until.min(params.not_after.into());
         let key = KeyPair::generate()?;
         let pem = authority.sign(params, &key)?;
         // Noted first: a certificate that nobody knows of could not be revoked.
