@@ -1,6 +1,5 @@
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
     CrlIssuingDistributionPoint, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
@@ -47,8 +46,11 @@ impl Authority {
     }
 
     fn list(&self, wanted: &Wanted<'_>) -> (PathBuf, CertificateRevocationListDer<'static>) {
-        let now = Timestamp::now();
-        let in_hours = |hours| SystemTime::from(now + SignedDuration::from_hours(hours));
+        let now = SystemTime::now();
+        let in_hours = |hours: i64| {
+            let span = Duration::from_secs(hours.unsigned_abs() * 3600);
+            if hours < 0 { now - span } else { now + span }
+        };
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: in_hours(0).into(),
