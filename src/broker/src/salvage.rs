@@ -90,6 +90,9 @@ pub fn salvage(
     let log = SalvagedLog::read(source)?;
     let covered = restore(&mut salvage, &log, &mut pages, &mut report)?;
     replay(&mut salvage, &log, covered, &mut report);
+    if let Some(format) = isthmus_storage::stated_format(source) {
+        salvage.restore_format(format);
+    }
     let at = LogId {
         index: log.last.index.max(covered).max(1),
         term: log.last.term.max(salvage.ledger().term()),

@@ -80,6 +80,14 @@ pub(crate) fn state(storage: &dyn Storage, stated: Stated, version: u32) -> Resu
     fs::replace(storage, FORMAT_NAME, line.as_bytes())
 }
 
+/// The version in the format file, if that is readable.
+pub fn stated_format(storage: &dyn Storage) -> Option<u32> {
+    match check(storage, true) {
+        Ok(Stated::Version(version)) => Some(version),
+        _ => None,
+    }
+}
+
 /// Rewrites the format file if it is damaged or missing, and returns whether it was. The caller then
 /// states the format of its data with [`state_format`].
 ///

@@ -31,7 +31,9 @@ pub mod verify;
 mod writer;
 
 pub use error::{Error, Result};
-pub use format::{FORMAT_VERSION, FORMAT_VERSION_OPENED, repair_format, state_format};
+pub use format::{
+    FORMAT_VERSION, FORMAT_VERSION_OPENED, repair_format, state_format, stated_format,
+};
 pub use fs::{RealStorage, RecordingStorage, SharedStorage, SimStorage, Storage};
 pub use log::{
     AppendEntry, Cut, ENTRY_BYTES_MAX, EntryMeta, Extent, HardState, Log, LogEntry, LogId,

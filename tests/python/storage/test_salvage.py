@@ -248,6 +248,13 @@ def test_without_a_checkpoint_messages_go_to_lost_and_found(data: Data) -> None:
     assert found >= {label(queue, n) for queue, numbers in STORED.items() for n in numbers}
 
 
+def test_the_format_survives_a_lost_checkpoint(data: Data) -> None:
+    """In an older format, the next start would convert the definitions."""
+    flip_bit(max(data.path.glob("checkpoint-*.ckp")))
+    run("storage", "salvage", data.path, data.new)
+    assert (data.new / "FORMAT").read_text() == (data.path / "FORMAT").read_text()
+
+
 def test_definitions_before_the_damage_in_a_checkpoint_are_kept(data: Data) -> None:
     # The checkpoint of a backup contains bodies, so it has several blocks.
     backup = replace(data, path=data.path.with_name("backup"))

@@ -159,6 +159,14 @@ impl Salvage {
         }
     }
 
+    /// Restores the directory's `format` if the switch to it may have been lost. The next start would
+    /// otherwise convert definitions that are not old.
+    pub fn restore_format(&mut self, format: u32) {
+        if let Some(fact) = self.ledger.switch_to(format).filter(|_| self.lacks_facts()) {
+            self.ledger.apply_fact(&fact);
+        }
+    }
+
     fn lacks_facts(&self) -> bool {
         self.is_checkpoint_lost || self.log_gaps > 0
     }
