@@ -105,7 +105,8 @@ def test_malformed_text_is_refused_with_its_line(remote, tmp_path):
     file.write_bytes(f"# first\n{PASSWORD}\n".encode("latin-1"))
     file.chmod(0o600)
     login = ["--url", url(remote), "--user", "shop", "--password-file", file]
-    for words in (["check", file], ["vhosts", "list", *login]):
+    import_it = ["definitions", "import", file, "--url", url(remote)]
+    for words in (["check", file], ["vhosts", "list", *login], import_it):
         code, output = on_node(remote, *words)
         assert code != 0 and str(file) in output and "rbour" not in output, output
         assert "line 2 contains bytes that are not UTF-8; save the file as UTF-8" in output

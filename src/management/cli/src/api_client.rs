@@ -12,7 +12,7 @@ use hyper::Request;
 use isthmus_api::common::ErrorResponse;
 use isthmus_api::field;
 use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
-use isthmus_text::Encoding;
+use isthmus_text::{Encoding, UTF_8};
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -435,7 +435,7 @@ pub(crate) fn password_from_stdin() -> io::Result<String> {
     // A script may leave its pipe open, so this does not wait for the end.
     input.read_until(b'\n', &mut bytes)?;
     // In UTF-16, that byte is only half of a character.
-    if Encoding::for_bom(&bytes).is_some() {
+    if Encoding::for_bom(&bytes).is_some_and(|(encoding, _)| encoding != UTF_8) {
         input.read_to_end(&mut bytes)?;
     }
     let text = isthmus_text::decode(&bytes)?;
@@ -464,9 +464,13 @@ pub fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
 /// does elsewhere.
 ///
 /// # Errors
-/// If there is no terminal.
+/// If there is no terminal, or it does not send UTF-8.
 pub fn password_from_terminal(prompt: &str) -> io::Result<String> {
-    rpassword::prompt_password(format!("{prompt}: "))
+    let password = rpassword::prompt_password(format!("{prompt}: "))?;
+    if password.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(io::Error::other("the terminal does not send UTF-8"));
+    }
+    Ok(password)
 }
 
 #[cfg(test)]

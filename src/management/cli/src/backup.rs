@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Broker, ManageError, Target, password};
 use crate::Host;
-use crate::api_client::{Reply, password_from_input};
+use crate::api_client::{ApiError, Reply, password_from_input};
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
@@ -32,8 +32,13 @@ pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageEr
     // Scripts pipe the password of a named user into this command.
     let may_be_piped =
         target.user.is_some() && target.password_file.is_none() && !io::stdin().is_terminal();
-    let piped = may_be_piped.then(password_from_input).and_then(Result::ok);
-    let password = piped.map_or_else(|| password(target), Ok)?;
+    let password = match may_be_piped.then(password_from_input) {
+        Some(Ok(piped)) => piped,
+        Some(Err(ApiError::Password(error))) if error.kind() == io::ErrorKind::InvalidData => {
+            return Err(ApiError::Password(error).into());
+        }
+        _ => password(target)?,
+    };
     let broker = Broker::with_password(target, host, &password)?;
     // The working directory means nothing on another machine, whose broker rejects a relative path.
     let is_local = host.local_credential(target.address.url(host).as_deref()).is_some();

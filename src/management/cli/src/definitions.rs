@@ -69,8 +69,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         DefinitionsCommand::Export { file } => export(broker, vhost, file.as_deref())?,
         DefinitionsCommand::Diff { file } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
-            let has_unchecked =
-                Document::parse(&content).unwrap_or_default().has_foreign_passwords();
+            let has_unchecked = parse(file, &content)?.has_foreign_passwords();
             let preview = preview(broker, vhost, content)?;
             let is_section =
                 |it: &&LeftOut| it.object.is_empty() && it.code == LeftOutCode::Invalid;
@@ -98,7 +97,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
                 let what = format!("{what}, and --strict is set");
                 Err(ManageError::File { path: file.display().to_string(), what })
             };
-            let document = Document::parse(&content).unwrap_or_default();
+            let document = parse(file, &content)?;
             if review.dry_run && document.has_foreign_passwords() {
                 complain(&UNCHECKED_PASSWORDS);
             }
@@ -129,6 +128,13 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         }
     }
     Ok(())
+}
+
+fn parse(file: &Path, content: &[u8]) -> Result<Document, ManageError> {
+    Document::parse(content).map_err(|error| ManageError::File {
+        path: file.display().to_string(),
+        what: error.to_string(),
+    })
 }
 
 fn preview(

@@ -374,9 +374,9 @@ fn new_password(file: Option<&PathBuf>, alternative: &str) -> Result<String, Man
     if let Ok(password) = std::env::var(NEW_PASSWORD_VARIABLE) {
         return Ok(password);
     }
-    password_from_terminal("New password").map_err(|_| {
+    password_from_terminal("New password").map_err(|error| {
         ManageError::Usage(format!(
-            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file{alternative}"
+            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file{alternative} ({error})"
         ))
     })
 }

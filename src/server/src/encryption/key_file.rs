@@ -8,6 +8,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Randomness, Secret};
+use isthmus_text::{UTF_8, decode_as};
 
 const BYTES_MAX: u64 = 64 << 10;
 
@@ -77,7 +78,7 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, String> {
                     `xxd -p -c 32`";
         return Err(what.to_owned());
     }
-    let text = isthmus_text::decode(bytes).map_err(|error| error.to_string())?;
+    let text = decode_as(bytes, UTF_8).map_err(|error| error.to_string())?;
     // Pasting keys and joining files leave invisible characters, which must not lock the data.
     let text = text.replace(['\0', '\u{feff}', '\u{200b}', '\u{1a}'], "").replace("\r\n", "\n");
     let mut keys = Vec::new();

@@ -9,9 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-use encoding_rs::UTF_8;
 // The Encoding Standard reads Latin-1 as Windows-1252, which has all of its printable characters.
-pub use encoding_rs::{Encoding, WINDOWS_1252 as LATIN_1};
+pub use encoding_rs::{Encoding, UTF_8, WINDOWS_1252 as LATIN_1};
 
 const SECRET_MIB_MAX: u64 = 1;
 
@@ -39,7 +38,12 @@ pub fn read_secret(path: &Path) -> io::Result<String> {
 /// # Errors
 /// If it cannot be read, or does not match its byte order mark.
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    Ok(decode_as(&fs::read(path)?, LATIN_1)?.into_owned().into_bytes())
+    let mut text = decode_as(&fs::read(path)?, LATIN_1)?.into_owned();
+    // Bundles are joined files. A parser skips a section unless it begins a line.
+    for before in ["\u{feff}", "ï»¿", "-----"] {
+        text = text.replace(&format!("{before}-----BEGIN "), &format!("{before}\n-----BEGIN "));
+    }
+    Ok(text.into_bytes())
 }
 
 /// The text in a source that may be endless, such as standard input.
@@ -57,12 +61,17 @@ pub fn read_from(source: &mut dyn Read, mib_max: u64) -> io::Result<String> {
 /// The text in a file that is already in memory, such as an upload.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if it is malformed.
+/// [`io::ErrorKind::InvalidData`] if it is malformed or contains NUL, as UTF-16 without a byte
+/// order mark does.
 pub fn decode(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
-    decode_as(bytes, UTF_8)
+    let text = decode_as(bytes, UTF_8)?;
+    match text.split_once('\0') {
+        Some((before, _)) => Err(malformed(before, "a NUL character")),
+        None => Ok(text),
+    }
 }
 
-/// The same for a format that specifies another encoding. A byte order mark overrides it.
+/// Any characters in the encoding that a format specifies. A byte order mark overrides it.
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if it is malformed.
@@ -71,10 +80,14 @@ pub fn decode_as<'b>(bytes: &'b [u8], encoding: &'static Encoding) -> io::Result
     if !is_malformed {
         return Ok(text);
     }
-    let valid = text.chars().take_while(|c| *c != char::REPLACEMENT_CHARACTER);
-    let (line, name) = (1 + valid.filter(|c| *c == '\n').count(), used.name());
-    let message = format!("line {line} contains bytes that are not {name}; save the file as UTF-8");
-    Err(io::Error::new(io::ErrorKind::InvalidData, message))
+    let before = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+    Err(malformed(before, &format!("bytes that are not {}", used.name())))
+}
+
+fn malformed(before: &str, what: &str) -> io::Error {
+    let line = 1 + before.matches('\n').count();
+    let message = format!("line {line} contains {what}; save the file as UTF-8");
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -128,6 +141,27 @@ mod tests {
                 format!("line {line} contains bytes that are not {name}; save the file as UTF-8");
             for read in [read_text, read_secret] {
                 assert_eq!(read(saved(bytes).path()).expect_err("refused").to_string(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn utf_16_without_a_mark_is_refused() {
+        let error = read_secret(saved(b"h\0u\0").path()).expect_err("refused");
+        assert_eq!(error.to_string(), "line 1 contains a NUL character; save the file as UTF-8");
+    }
+
+    #[test]
+    fn each_section_of_joined_pem_files_begins_a_line() {
+        for end in ["", "\r\n"] {
+            let files = forms(&format!("-----BEGIN X-----\r\nAA==\r\n-----END X-----{end}"));
+            let files = files.map(|file| fs::read(file.path()).expect("read"));
+            for (first, second) in [(0, 0), (0, 1), (1, 0), (1, 1), (2, 2), (3, 3)] {
+                let joined = saved(&[&files[first][..], &files[second]].concat());
+                let pem = read_pem(joined.path()).expect("read");
+                let lines = pem.split(|byte| *byte == b'\n');
+                let sections = lines.filter(|line| line.starts_with(b"-----BEGIN X")).count();
+                assert_eq!(sections, 2, "{first} and {second} with {end:?}");
             }
         }
     }
