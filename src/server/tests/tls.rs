@@ -472,17 +472,27 @@ fn devices_are_equipped_renewed_and_revoked() {
 }
 
 #[test]
-fn a_certificate_that_ends_with_its_authority_is_due_for_renewal() {
+fn a_certificate_that_ends_with_its_authority_is_reported_and_can_be_revoked() {
     let dir = tempfile::tempdir().expect("a directory");
     let certs = |words: &[&str]| {
         let done = isthmus().arg("certs").args(words).arg("--dir").arg(dir.path()).output();
         let done = done.expect("runs");
-        assert!(done.status.success(), "{words:?}: {}", String::from_utf8_lossy(&done.stderr));
-        String::from_utf8(done.stdout).expect("UTF-8")
+        let text = String::from_utf8([done.stdout, done.stderr].concat()).expect("UTF-8");
+        if done.status.success() { Ok(text) } else { Err(text) }
     };
-    certs(&["authority", "--name", "Works", "--validity", "10d"]);
-    certs(&["client", "device-1"]);
-    assert!(certs(&["list", "--within", "11d"]).contains("device-1"));
+    certs(&["authority", "--name", "Works", "--validity", "10d"]).expect("created");
+    certs(&["client", "device-1"]).expect("issued");
+    assert!(certs(&["list", "--within", "11d"]).expect("listed").contains("device-1"));
+    let refusal = certs(&["renew", "--within", "11d"]).expect_err("nothing is gained");
+    assert!(refusal.contains("1 certificate cannot be extended"), "{refusal}");
+
+    // As an editor on Windows saves them.
+    for path in ["issued.tsv", "crl.pem"].map(|name| dir.path().join(name)) {
+        let text = std::fs::read_to_string(&path).expect("read").replace('\n', "\r\n");
+        std::fs::write(path, format!("\u{feff}{text}")).expect("written");
+    }
+    certs(&["revoke", "device-1"]).expect("revoked");
+    assert!(certs(&["list"]).expect("listed").contains("revoked"));
 }
 
 #[test]

@@ -20,6 +20,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use x509_parser::prelude::{CertificateRevocationList, FromDer, ParsedExtension, X509Certificate};
 
 use super::{CertsError, Directory, say};
+use crate::tls::pem_file::first_in_pem;
 
 /// The files of an authority.
 const CERTIFICATE: &str = "ca.pem";
@@ -47,7 +48,10 @@ const README: &str = "# Certificates
 /// Adds private keys to the directory's `.gitignore`, and keeps the lines that it has.
 fn ignore_keys(dir: &Path) -> Result<(), CertsError> {
     let path = dir.join(".gitignore");
-    let ignored = fs::read_to_string(&path).unwrap_or_default();
+    let ignored = match isthmus_text::read_text(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(|error| CertsError::read(&path, &error))?,
+    };
     if ignored.lines().any(|line| line == "*.key") {
         return Ok(());
     }
@@ -106,8 +110,7 @@ pub(super) struct Authority {
 /// A certificate that was issued to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Issued {
-    /// In hexadecimal digits.
-    pub(super) serial: String,
+    pub(super) serial: Vec<u8>,
     pub(super) until: SystemTime,
     pub(super) name: String,
 }
@@ -144,9 +147,11 @@ impl Authority {
     /// Reads the authority in `dir`; openssl may have made it.
     pub(super) fn open(dir: &Path) -> Result<Authority, CertsError> {
         let (certificate, key) = (dir.join(CERTIFICATE), dir.join(KEY));
-        let failed = |path: &Path, what: &dyn std::fmt::Display| CertsError::Authority {
-            path: path.display().to_string(),
-            what: what.to_string(),
+        let failed = |path: &Path, what: &dyn std::fmt::Display| match certificate.exists() {
+            true => CertsError::read(path, what),
+            false => {
+                CertsError::Authority { path: path.display().to_string(), what: what.to_string() }
+            }
         };
         let pem =
             isthmus_text::read_pem(&certificate).map_err(|error| failed(&certificate, &error))?;
@@ -190,6 +195,7 @@ impl Authority {
     /// The certificates of clients, in the order in which they were issued.
     pub(super) fn issued(&self) -> Result<Vec<Issued>, CertsError> {
         let path = self.dir.join(ISSUED);
+        // Lines are appended in UTF-8, so no other encoding is accepted.
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             // openssl has made the authority.
@@ -200,9 +206,9 @@ impl Authority {
             let (serial, rest) = line.split_once('\t')?;
             let (until, name) = rest.split_once('\t')?;
             let until = UNIX_EPOCH.checked_add(Duration::from_secs(until.parse().ok()?))?;
-            Some(Issued { serial: serial.to_owned(), until, name: name.to_owned() })
+            Some(Issued { serial: hex::decode(serial).ok()?, until, name: name.to_owned() })
         };
-        let lines = text.lines().enumerate().map(|(at, line)| {
+        let lines = text.trim_start_matches('\u{feff}').lines().enumerate().map(|(at, line)| {
             let what = format!("line {} is not `serial number, end, name`", at + 1);
             parse(line).ok_or_else(|| CertsError::read(&path, &what))
         });
@@ -213,9 +219,9 @@ impl Authority {
     pub(super) fn note(&self, new: &[Issued]) -> Result<(), CertsError> {
         let path = self.dir.join(ISSUED);
         let failed = |source| CertsError::Write { path: path.display().to_string(), source };
-        let lines = new
-            .iter()
-            .map(|one| format!("{}\t{}\t{}\n", one.serial, unix_ms(one.until) / 1000, one.name));
+        let lines = new.iter().map(|one| {
+            format!("{}\t{}\t{}\n", hex(&one.serial), unix_ms(one.until) / 1000, one.name)
+        });
         let lines: String = lines.collect();
         let mut file = OpenOptions::new().append(true).create(true).open(&path).map_err(failed)?;
         file.write_all(lines.as_bytes()).map_err(failed)
@@ -250,8 +256,8 @@ impl Authority {
         if !path.exists() {
             return Ok((Vec::new(), 0));
         }
-        let der = CertificateRevocationListDer::from_pem_file(&path)
-            .map_err(|error| CertsError::read(&path, &reason(&error)))?;
+        let der: CertificateRevocationListDer<'_> =
+            first_in_pem(&path).map_err(|error| CertsError::read(&path, &reason(&error)))?;
         let (_, list) = CertificateRevocationList::from_der(&der)
             .map_err(|error| CertsError::read(&path, &error))?;
         let revoked = list.iter_revoked_certificates().map(|one| RevokedCertParams {

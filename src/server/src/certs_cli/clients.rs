@@ -109,12 +109,16 @@ pub(super) fn renew(args: &RenewArgs) -> Result<(), CertsError> {
     if let Some(name) = names.iter().find(is_unknown) {
         return Err(unknown(name, &authority));
     }
+    let mut ending_with_authority = 0;
     if names.is_empty() {
         let before = days_after(SystemTime::now(), args.within);
         for (at, one) in issued.iter().enumerate() {
             let is_last = issued[at + 1..].iter().all(|later| later.name != one.name);
-            if is_last && one.until < before && !revoked.contains(&one.serial) {
-                names.push(one.name.clone());
+            if is_last && one.until < before && !revoked.contains(&hex(&one.serial)) {
+                match one.until < authority.until {
+                    true => names.push(one.name.clone()),
+                    false => ending_with_authority += 1,
+                }
             }
         }
     }
@@ -122,6 +126,10 @@ pub(super) fn renew(args: &RenewArgs) -> Result<(), CertsError> {
     say(&format!("{} renewed", count(names.len(), "certificate")));
     for name in &names {
         say(&files(&authority, name).0.display().to_string());
+    }
+    if ending_with_authority > 0 {
+        let date = utc(unix_ms(authority.until)).date().to_string();
+        return Err(CertsError::AuthorityEnds(count(ending_with_authority, "certificate"), date));
     }
     Ok(())
 }
@@ -133,7 +141,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), CertsError> {
     let mut serials = Vec::new();
     for name in args.names.read()? {
         // Those that were renewed as well: whoever has the old key could go on.
-        let of_client = issued.iter().filter(|one| one.name == name).map(|one| unhex(&one.serial));
+        let of_client = issued.iter().filter(|one| one.name == name).map(|one| one.serial.clone());
         let before = serials.len();
         serials.extend(of_client);
         if serials.len() == before {
@@ -162,13 +170,13 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CertsError> {
         if before.is_some_and(|before| one.until > before) {
             continue;
         }
-        let state = match (revoked.contains(&one.serial), one.until < now) {
+        let state = match (revoked.contains(&hex(&one.serial)), one.until < now) {
             (true, _) => "revoked",
             (false, true) => "expired",
             (false, false) => "valid",
         };
         let until = utc(unix_ms(one.until)).date();
-        say(&format!("{until} {state:<10} {:<34} {}", one.serial, one.name));
+        say(&format!("{until} {state:<10} {:<34} {}", hex(&one.serial), one.name));
     }
     Ok(())
 }
@@ -188,7 +196,7 @@ fn make(authority: &Authority, names: &[String], days: i64) -> Result<(), CertsE
         let key = KeyPair::generate()?;
         let pem = authority.sign(params, &key)?;
         // Noted first: a certificate that nobody knows of could not be revoked.
-        authority.note(&[Issued { serial: hex(&serial), until, name: name.clone() }])?;
+        authority.note(&[Issued { serial: serial.into(), until, name: name.clone() }])?;
         let (certificate_file, key_file) = files(authority, name);
         write(&key_file, &key.serialize_pem(), 0o600)?;
         write(&certificate_file, &pem, 0o644)?;
@@ -240,11 +248,6 @@ fn serial_in(path: &Path, authority: &Authority) -> Result<Vec<u8>, CertsError> 
 
 fn unknown(name: &str, authority: &Authority) -> CertsError {
     CertsError::Unknown(name.to_owned(), authority.dir().display().to_string())
-}
-
-fn unhex(digits: &str) -> Vec<u8> {
-    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).filter_map(byte).collect()
 }
 
 fn count(number: usize, what: &str) -> String {

@@ -98,6 +98,9 @@ pub(crate) enum CertsError {
     /// Nobody was named.
     #[error("specify at least one client, or a file of names (--names)")]
     Nobody,
+    /// New certificates would end no later than the old ones.
+    #[error("{0} cannot be extended, because the CA expires on {1}; renew or replace the CA first")]
+    AuthorityEnds(String, String),
     /// There is no authority.
     #[error("{path}: {what}; create a CA with `isthmus certs authority`")]
     Authority {
