@@ -195,6 +195,15 @@ def test_a_silent_destination_gets_a_new_connection(near: Site, far: Client, nam
     assert_at_least_once(far.take(name, 50), 50, repeated_max=50)
 
 
+def test_the_backlog_counts_what_waits_for_the_destination(near, far, name):
+    with Link(far.ports["amqp"]) as link:
+        near.bridge(name, src_queue=name, dest_uri=f"amqp://{link.address}", dest_queue=name)
+        near.wait_open(name)
+    near.wait(name, "retrying")
+    near.publish(name, numbers(20))
+    until(lambda: near.status(name), lambda status: status["backlog"] + status["in_flight"] == 20)
+
+
 def test_a_deduplicating_queue_confirms_repeated_messages(near, far, name):
     far.declare(name, x_message_deduplication=True)
     with Link(far.ports["amqp"]) as link:

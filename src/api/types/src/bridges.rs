@@ -63,6 +63,12 @@ impl BridgeState {
         matches!(self, Refused | Retrying | Unroutable | Full | Stalled | Blocked)
     }
 
+    /// The backlog in a local source queue. The consumer of a failing bridge still gets messages,
+    /// which the bridge does not take.
+    pub fn backlog(self, ready: u64, unacked: u64, in_flight: u64) -> u64 {
+        ready + if self.is_failing() { unacked.saturating_sub(in_flight) } else { 0 }
+    }
+
     pub fn is_paused(self) -> bool {
         matches!(self, BridgeState::Paused | BridgeState::Drained)
     }

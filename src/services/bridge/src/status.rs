@@ -96,6 +96,10 @@ fn local_source<'d>(
     Some((&place.vhost, from))
 }
 
+fn state(stats: &Stats) -> State {
+    stats.failures.iter().flatten().next().map_or(stats.state, |failure| failure.state)
+}
+
 impl Bridges {
     /// The status of all bridges, or of those with this virtual host and name. It never waits for a
     /// worker or for another broker.
@@ -181,7 +185,7 @@ impl Bridges {
             node: String::new(),
             kind: if plan.owner == Owner::File { BridgeType::Static } else { BridgeType::Dynamic },
             owner: plan.owner.name().map(str::to_owned),
-            state: failure.map_or(stats.state, |failure| failure.state),
+            state: state(stats),
             reason: reason.map(str::to_owned),
             last_error,
             follows_consumers: stats.is_followed,
@@ -223,7 +227,7 @@ impl Bridges {
             }
             // Failed messages are hidden until their retry.
             false if is_function => queue.ready + queue.taken.saturating_sub(stats.in_flight),
-            false => queue.ready,
+            false => state(stats).backlog(queue.ready, queue.taken, stats.in_flight),
         };
         stats.backlog = Some(ready);
         if stats.state == State::Drained {

@@ -37,7 +37,7 @@ impl Source {
         let in_flight = bridge.in_flight;
         match self {
             Source::Queue(Backlog { stats, oldest_age, .. }) => {
-                bridge.backlog = Some(stats.ready);
+                bridge.backlog = Some(bridge.state.backlog(stats.ready, stats.unacked, in_flight));
                 if stats.ready > 0 && in_flight == 0 {
                     bridge.oldest_seconds = Some(oldest_age.as_millis() as f64 / 1000.0);
                 }
