@@ -128,6 +128,28 @@ pub(super) struct Key {
 }
 
 impl Key {
+    // Otherwise it is compiled again for each key.
+    #[inline(never)]
+    fn new(
+        (section, section_description): (&str, &[&str]),
+        name: &str,
+        default: &str,
+        range: String,
+        description: &[&str],
+        apply: Reader<()>,
+    ) -> Self {
+        let is_in_subsection = name.contains('.');
+        Self {
+            path: if section.is_empty() { name.to_owned() } else { format!("{section}.{name}") },
+            // `stringify!` wraps long lists.
+            default: default.replace('\n', " "),
+            range,
+            description: doc_text(description),
+            section_description: doc_text(if is_in_subsection { &[] } else { section_description }),
+            apply,
+        }
+    }
+
     /// Its section and its name.
     pub(super) fn split(&self) -> (&str, &str) {
         self.path.rsplit_once('.').unwrap_or(("", &self.path))
@@ -160,19 +182,11 @@ impl<T: 'static> Rule<T> {
         description: &[&str],
         field: Field<T>,
     ) -> Key {
-        let is_in_subsection = name.contains('.');
-        Key {
-            path: if S::NAME.is_empty() { name.to_owned() } else { format!("{}.{name}", S::NAME) },
-            // `stringify!` wraps long lists.
-            default: default.replace('\n', " "),
-            range: self.range,
-            description: doc_text(description),
-            section_description: doc_text(if is_in_subsection { &[] } else { S::DESCRIPTION }),
-            apply: Box::new(move |config, value| {
-                *field(config) = (self.read)(config, value)?;
-                Ok(())
-            }),
-        }
+        let apply = Box::new(move |config: &mut Config, value: &Value| {
+            *field(config) = (self.read)(config, value)?;
+            Ok(())
+        });
+        Key::new((S::NAME, S::DESCRIPTION), name, default, self.range, description, apply)
     }
 }
 
