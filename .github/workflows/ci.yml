@@ -20,7 +20,7 @@ jobs:
         targets: [check check-workflows docs, test, test-rest]
     steps:
       - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@1.100.1
         with:
           components: clippy, rustfmt
       - uses: actions/setup-python@v6
@@ -28,6 +28,6 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - run: make --keep-going ${{ matrix.targets }}

@@ -19,7 +19,7 @@ jobs:
       DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}
     steps:
       - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@1.100.1
         with:
           components: llvm-tools
           targets: aarch64-unknown-linux-gnu

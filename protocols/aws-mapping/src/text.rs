@@ -86,7 +86,7 @@ pub fn escaped(
 pub fn write_hex(bytes: &[u8], digits: &mut [u8]) {
     // Computed and not looked up, so that it vectorises.
     let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
-    for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
+    for (byte, pair) in bytes.iter().zip(digits.as_chunks_mut::<2>().0) {
         pair[0] = digit(byte >> 4);
         pair[1] = digit(byte & 15);
     }

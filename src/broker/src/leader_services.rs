@@ -2,7 +2,6 @@
 //!
 //! A service keeps its state in queues and settings, so that the next leader continues its work.
 
-use std::convert::Infallible;
 use std::future::{pending, poll_fn, ready};
 use std::sync::Arc;
 use std::task::Poll;
@@ -115,7 +114,7 @@ async fn supervise(
             }
             let run = async {
                 if is_active { service.lead(&env) } else { service.stand_by() }.await;
-                pending::<Infallible>().await
+                pending::<!>().await
             };
             let Err(_) = contain(name, run).await;
             pause = Some(backoff.next_pause());

@@ -152,7 +152,7 @@ impl Pressure {
     /// Sets only the bits in `mask`, and returns whether they changed.
     fn store(&self, mask: u8, bits: u8) -> bool {
         let changed = |old| (old & mask != bits).then_some(old & !mask | bits);
-        self.shortage.fetch_update(Ordering::AcqRel, Ordering::Acquire, changed).is_ok()
+        self.shortage.try_update(Ordering::AcqRel, Ordering::Acquire, changed).is_ok()
     }
 
     /// Tells all connections of a change. Clients within the process may submit input meanwhile.

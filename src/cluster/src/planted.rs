@@ -3,20 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-static RESTORES_LEADERS: AtomicBool = AtomicBool::new(false);
 static IGNORES_LEASES: AtomicBool = AtomicBool::new(false);
 static SKIPS_MEMBERSHIP_GUARDS: AtomicBool = AtomicBool::new(false);
 static FORGETS_PRIOR_ACKS: AtomicBool = AtomicBool::new(false);
 static REFUSES_ONE_IN: AtomicU64 = AtomicU64::new(0);
-
-/// Whether a restarted leader continues as the leader, which is openraft's default.
-pub fn restore_leaders(is_planted: bool) {
-    RESTORES_LEADERS.store(is_planted, Ordering::SeqCst);
-}
-
-pub(crate) fn restores_leaders() -> bool {
-    RESTORES_LEADERS.load(Ordering::SeqCst)
-}
 
 /// Whether leases never expire.
 pub fn ignore_leases(is_planted: bool) {

@@ -20,7 +20,6 @@ mod runtime;
 mod settings;
 mod snapshot;
 mod tail;
-pub(crate) mod timeout;
 mod vote_timer;
 mod watch;
 

@@ -53,7 +53,7 @@ impl ChannelQuota {
     pub fn acquire(self: &Arc<ChannelQuota>) -> Result<ChannelPermit, u64> {
         let max = self.max.load(Ordering::Relaxed);
         let one_more = |open| (open < max).then_some(open + 1);
-        match self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+        match self.open.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => {
                 self.totals.opened.fetch_add(1, Ordering::Relaxed);
                 let quota = Arc::clone(self);

@@ -57,7 +57,7 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 fn give_back_regularly() {
     let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let mut quiet_rounds = 0_u32;
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         let before = used();
         std::thread::sleep(Duration::from_millis(KEPT_MS.into()));
         let is_busy = used().saturating_sub(before) >= BUSY_MIN;

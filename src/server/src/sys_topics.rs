@@ -4,7 +4,6 @@
 //! Once an interval the leader's counters are read and handed to its dispatcher, which sends
 //! changed values to subscribers and retains them. The log is not involved.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::Leader;
@@ -33,7 +32,7 @@ pub(crate) async fn publish(
     exchange: String,
     interval: Duration,
     version: &'static str,
-) -> Infallible {
+) -> ! {
     let mut ticks = tokio::time::interval(interval);
     // A missed tick is not made up for: it would publish the same values.
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

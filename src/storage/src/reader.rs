@@ -1,8 +1,6 @@
 //! Reads a log segment from bytes in memory, for fuzzing and for tools that inspect a data
 //! directory.
 
-use std::convert::Infallible;
-
 pub use crate::log::HeaderError;
 use crate::log::{RecordKind, scan_segment};
 
@@ -35,7 +33,7 @@ pub struct Summary {
 /// If the header of the segment is invalid.
 pub fn scan(bytes: &[u8]) -> Result<Summary, HeaderError> {
     let mut summary = Summary::default();
-    let scanned = scan_segment(bytes, None, |whole| -> Result<(), Infallible> {
+    let scanned = scan_segment(bytes, None, |whole| -> Result<(), !> {
         match whole.header.record {
             RecordKind::Entry => {
                 summary.entries += 1;

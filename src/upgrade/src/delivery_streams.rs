@@ -81,9 +81,7 @@ fn pause_legacy(destination: &mut Json, origin: Origin) -> bool {
         Some((place, "legacy")) => {
             options.replace_range(place, "");
             // No release has accepted the option twice, so the import reports it.
-            if option(&options, "mapping").is_some() {
-                return false;
-            }
+            let None = option(&options, "mapping") else { return false };
             true
         }
         Some(_) => false,

@@ -147,7 +147,11 @@ fn appends_are_pipelined() {
         initialize(&nodes.each_ref()).await;
         let begun = Instant::now();
         let batch = (0..APPENDS).map(|number| proposal(number, 4 << 10));
-        let answers = nodes[0].raft.client_write_many(batch).await.expect("openraft runs");
+        let answers = nodes[0]
+            .raft
+            .client_write_many(batch, Default::default())
+            .await
+            .expect("openraft runs");
         let answers: Vec<_> = answers.try_collect().await.expect("openraft runs");
         assert!(answers.iter().all(Result::is_ok));
         let took = begun.elapsed();

@@ -363,14 +363,6 @@ fn forgotten_acknowledgements_are_noticed() {
 }
 
 #[test]
-fn restored_leaders_are_noticed() {
-    in_own_process("restored_leaders_are_noticed", LEDGER_PANICS, || {
-        isthmus_cluster::planted::restore_leaders(true);
-        must_notice("leaders restored when they come back", 0, plan(Faults::Crashes), &untouched);
-    });
-}
-
-#[test]
 fn trusted_clocks_are_noticed() {
     in_own_process("trusted_clocks_are_noticed", &[], || {
         isthmus_broker::planted::trust_own_clock(true);

@@ -2,16 +2,16 @@
 
 use std::sync::LazyLock;
 
-use base64_simd::Engine;
-use base64_simd::engine::general_purpose::PAD_INDIFFERENT;
+use base64::Engine;
+use base64::engine::general_purpose::PAD_INDIFFERENT;
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
-static BASE64: LazyLock<base64_simd::engine::Simd> =
-    LazyLock::new(|| base64_simd::engine::Simd::standard(PAD_INDIFFERENT));
+static BASE64: LazyLock<base64::engine::Simd> =
+    LazyLock::new(|| base64::engine::Simd::standard(PAD_INDIFFERENT));
 
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-static BASE64: LazyLock<base64_simd::engine::GeneralPurpose> = LazyLock::new(|| {
-    base64_simd::engine::GeneralPurpose::new(&base64_simd::alphabet::STANDARD, PAD_INDIFFERENT)
+static BASE64: LazyLock<base64::engine::GeneralPurpose> = LazyLock::new(|| {
+    base64::engine::GeneralPurpose::new(&base64_simd::alphabet::STANDARD, PAD_INDIFFERENT)
 });
 
 /// Appends the base64 of `bytes`.

@@ -10,7 +10,6 @@ mod lambda;
 mod queue;
 pub(super) mod replay;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -267,7 +266,7 @@ impl Entry {
     }
 
     /// Keeps the lease while an attempt runs, which can take minutes on a slow link.
-    pub(super) async fn renew(&self, client: &Client, outbox: &str) -> Infallible {
+    pub(super) async fn renew(&self, client: &Client, outbox: &str) -> ! {
         loop {
             sleep(LEASE / 2).await;
             let change = self.change(LeaseEnd::VisibleAfter(LEASE.as_millis() as u64));

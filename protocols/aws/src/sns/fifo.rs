@@ -4,7 +4,6 @@
 //! queue does. One task passes them on to the exchange. It publishes and settles in one transaction,
 //! so a change of leader neither repeats nor reorders them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -123,7 +122,7 @@ async fn pass_on(
     client: &Client,
     mut consumer: Consumer,
     passed: &watch::Sender<Sequence>,
-) -> Result<Infallible, CommandError> {
+) -> Result<!, CommandError> {
     loop {
         let messages = consumer.next_up_to(BATCH_MAX).await?;
         let batch = numbered(topic, &messages);

@@ -17,7 +17,6 @@ mod tests;
 mod wiring;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,7 +144,7 @@ async fn keep_catalog_current(shared: &Arc<Shared>) {
 async fn serve(
     shared: &Arc<Shared>,
     inbox: &mut mpsc::Receiver<Request>,
-) -> Result<Infallible, CommandError> {
+) -> Result<!, CommandError> {
     let (mut settings, notices) = (shared.broker.settings(), shared.broker.queue_notices());
     notices.keep_redefined();
     shared.requesting_queues.reset();

@@ -8,7 +8,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blake2::Blake2sVarCore;
-use blake2::digest::core_api::{Buffer, UpdateCore, VariableOutputCore};
+use blake2::digest::block_api::{Buffer, UpdateCore, VariableOutputCore};
 use isthmus_model::{IdSalt, LeaseEpoch, QueueId, Sequence};
 
 use crate::common::keys::HandleKeys;

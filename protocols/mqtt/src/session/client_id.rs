@@ -19,7 +19,7 @@ pub(super) fn session_name(id: &str) -> Arc<str> {
         return id.into();
     }
     let kept = &id[..id.floor_char_boundary(KEPT_BYTES)];
-    format!("{kept}{MARKER}{:x}", Sha256::digest(id)).into()
+    format!("{kept}{MARKER}{}", hex::encode(Sha256::digest(id))).into()
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ pub(super) struct Replay {
 impl Replay {
     /// The name of its stored offset. With the longest client id it has 247 of 256 bytes.
     fn offset_name(&self, client: &str) -> String {
-        let hash = format!("{:x}", Sha256::digest(&*self.filter));
+        let hash = hex::encode(Sha256::digest(&*self.filter));
         format!("mqtt:{client}:{}", &hash[..16])
     }
 

@@ -1,6 +1,5 @@
 //! Executes a plan, many changes at a time.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -44,7 +43,7 @@ pub(crate) async fn apply(target: &Definitions, stages: Vec<Stage>) -> Result<Ve
     }
 }
 
-async fn report_progress(done: &AtomicUsize, total: usize) -> Infallible {
+async fn report_progress(done: &AtomicUsize, total: usize) -> ! {
     loop {
         tokio::time::sleep(PROGRESS).await;
         let done = done.load(Ordering::Relaxed);

@@ -96,7 +96,6 @@ fn trusting(ca_file: &Path) -> Result<Tls, KeysError> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use hyper::Response;
     use hyper_util::rt::TokioIo;
@@ -110,7 +109,7 @@ mod tests {
     }
 
     /// `/N` redirects to `/N-1`, and `/0` has the content.
-    async fn count_down<B>(request: Request<B>) -> Result<Response<String>, Infallible> {
+    async fn count_down<B>(request: Request<B>) -> Result<Response<String>, !> {
         let response = match request.uri().path()[1..].parse::<u32>().expect("a number") {
             0 => Response::builder(),
             left => Response::builder().status(302).header(LOCATION, left - 1),

@@ -240,7 +240,7 @@ async fn tokens_without_or_with_a_confused_algorithm_are_refused() {
         let error = verifier.verify(token).await.expect_err("no token");
         assert!(matches!(error, Error::NotAToken), "{error}");
     }
-    let secret = EncodingKey::from_secret(keys.as_bytes());
+    let secret = EncodingKey::from_secret(keys.as_bytes()).expect("a key");
     let hmac = Signer { key: secret, jwk: None, algorithm: Algorithm::HS256, id: "two" };
     let error = verifier.verify(&hmac.token(&claims(&json!({})))).await.expect_err("HMAC");
     assert!(matches!(error, Error::Algorithm(Algorithm::HS256)), "{error}");

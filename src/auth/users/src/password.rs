@@ -4,7 +4,8 @@ pub(crate) mod imported;
 
 use std::fmt;
 
-use argon2::password_hash::{self, Output, PasswordHash as Phc, PasswordHasher, Salt, SaltString};
+use argon2::password_hash::phc::{Output, PasswordHash as Phc, Salt};
+use argon2::password_hash::{self, PasswordHasher};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -227,10 +228,10 @@ impl Hashing {
             return Err(HashError::Length(self.cost.password_bytes_max));
         }
         let failed = |error: &dyn fmt::Display| HashError::Failed(error.to_string());
-        let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes).map_err(|error| failed(&error))?;
-        let salt = SaltString::encode_b64(&bytes).map_err(|error| failed(&error))?;
-        let hash = self.argon2.hash_password(password, &salt).map(|hash| hash.to_string());
+        let mut salt = [0; 16];
+        getrandom::fill(&mut salt).map_err(|error| failed(&error))?;
+        let hash =
+            self.argon2.hash_password_with_salt(password, &salt).map(|hash| hash.to_string());
         (self.cost.give_back)();
         hash.map(PasswordHash::Argon2id).map_err(|error| failed(&error))
     }
@@ -256,7 +257,7 @@ impl Hashing {
     /// The memory that verifying `hash` takes, in multiples of a new hash's, rounded up.
     pub(crate) fn memory_shares(&self, hash: Option<&PasswordHash>) -> u32 {
         let Some(PasswordHash::Argon2id(phc)) = hash else { return 1 };
-        let params = Phc::new(phc).and_then(|phc| Params::try_from(&phc));
+        let params = Phc::new(phc).ok().and_then(|phc| Params::try_from(&phc).ok());
         params.map_or(1, |params| params.m_cost().div_ceil(self.cost.memory_kib))
     }
 
@@ -313,19 +314,18 @@ impl Hashing {
     fn compute(
         &self,
         password: &[u8],
-        phc: &Phc<'_>,
+        phc: &Phc,
         memory: &mut HashMemory,
     ) -> password_hash::Result<Output> {
-        let mut salt = [0; Salt::MAX_LENGTH];
-        let salt = phc.salt.ok_or(password_hash::Error::Password)?.decode_b64(&mut salt)?;
+        let salt = phc.salt.ok_or(password_hash::Error::SaltInvalid)?;
         let params = Params::try_from(phc)?;
         let bytes = params.output_len().unwrap_or(Params::DEFAULT_OUTPUT_LEN);
         let blocks = memory.blocks(params.block_count(), self.cost.give_back);
         let version = phc.version.map_or(Ok(Version::default()), Version::try_from)?;
-        let argon2 = Argon2::new(Algorithm::try_from(phc.algorithm)?, version, params);
-        Output::init_with(bytes, |output| {
-            Ok(argon2.hash_password_into_with_memory(password, salt, output, blocks)?)
-        })
+        let argon2 = Argon2::new(Algorithm::try_from(phc.algorithm.as_str())?, version, params);
+        let mut output = vec![0; bytes];
+        argon2.hash_password_into_with_memory(password, &salt, &mut output, blocks)?;
+        Ok(Output::new(&output)?)
     }
 }
 
@@ -334,12 +334,11 @@ fn random_hash(params: &Params) -> Result<PasswordHash, String> {
     let mut random = [0; 16 + Params::DEFAULT_OUTPUT_LEN];
     getrandom::fill(&mut random).map_err(|error| error.to_string())?;
     let (salt, hash) = random.split_at(16);
-    let salt = SaltString::encode_b64(salt).map_err(|error| error.to_string())?;
     let phc = Phc {
         algorithm: Algorithm::Argon2id.ident(),
         version: Some(Version::V0x13.into()),
         params: params.try_into().map_err(|error: password_hash::Error| error.to_string())?,
-        salt: Some(salt.as_salt()),
+        salt: Some(Salt::new(salt).map_err(|error| error.to_string())?),
         hash: Some(Output::new(hash).map_err(|error| error.to_string())?),
     };
     Ok(PasswordHash::Argon2id(phc.to_string()))
@@ -411,8 +410,8 @@ mod tests {
         let hashing = test_hashing();
         let params = Params::new(256, 1, 2, None).expect("valid");
         let other = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-        let salt = SaltString::encode_b64(b"another's salt").expect("valid");
-        let larger = other.hash_password(b"larger", &salt).expect("hashed").to_string();
+        let larger = other.hash_password_with_salt(b"larger", b"another's salt");
+        let larger = larger.expect("hashed").to_string();
         let hashes = [
             (&b"secret"[..], hashing.hash(b"secret").expect("hashed")),
             (&b"larger"[..], PasswordHash::read(&larger, None).expect("readable")),

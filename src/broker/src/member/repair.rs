@@ -41,11 +41,10 @@ const DISK_FULL_INTERVALS: u32 = 120;
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 fn is_enabled() -> bool {
-    #[cfg(debug_assertions)]
-    if crate::planted::skips_repair() {
-        return false;
+    cfg_select! {
+        debug_assertions => !crate::planted::skips_repair(),
+        _ => true,
     }
-    true
 }
 
 fn is_disk_full(error: &io::Error) -> bool {

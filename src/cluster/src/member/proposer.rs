@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::raft::WriteOption;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::unconstrained;
 
@@ -139,7 +140,8 @@ enum Outcome {
 }
 
 async fn append(raft: &Raft, batch: &[Proposal]) -> Outcome {
-    let Ok(mut answers) = raft.client_write_many(batch.to_vec()).await else {
+    let Ok(mut answers) = raft.client_write_many(batch.to_vec(), WriteOption::default()).await
+    else {
         return Outcome::Refused;
     };
     // openraft does not report an append. But it handles requests in order, and refuses a batch at

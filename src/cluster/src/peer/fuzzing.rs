@@ -71,7 +71,10 @@ fn body(Frame { kind, request, body }: Frame) {
         }
         Kind::Appended => drop(rpc::appended(body.clone()).map(|a| same(rpc::put_appended(&a)))),
         Kind::Vote | Kind::PreVote => {
-            drop(rpc::vote_request(body.clone()).map(|r| same(rpc::put_vote_request(&r))));
+            drop(
+                rpc::vote_request(body.clone())
+                    .map(|(r, transfer)| same(rpc::put_vote_request(&r, transfer))),
+            );
         }
         Kind::Voted | Kind::PreVoted => {
             drop(rpc::vote_response(body.clone()).map(|r| same(rpc::put_vote_response(&r))));

@@ -4,7 +4,7 @@ use std::{collections::HashMap, future::Future, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
-    Stream, StreamExt,
+    Stream, StreamExt, TryStreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
@@ -13,8 +13,8 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Timeout},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
@@ -29,14 +29,12 @@ use super::{
     last_contact::LastContact,
     pool::Peer,
     pre_vote::{PreVote, PreVoteGuard},
-    replica::{self, Cutoff, Heartbeats},
-    rpc::{self, Append, Appended},
+    replica::{self, Cutoff},
+    rpc::{self, Append},
     snapshot,
     wire::Malformed,
 };
-use crate::raft::{
-    MemberNode, RaftTypes, SnapshotData, VOTE_TIMEOUT, Vote, timeout::instead_of_openrafts,
-};
+use crate::raft::{MemberNode, RaftTypes, SnapshotData, VOTE_TIMEOUT, Vote};
 
 type RpcResult<T> = Result<T, RPCError<RaftTypes>>;
 
@@ -108,7 +106,7 @@ impl Network {
             pre_vote_guard,
             heard,
             is_for_snapshots: false,
-            heartbeats: None,
+            repeats_heartbeats: false,
         }
     }
 }
@@ -131,8 +129,7 @@ impl RaftNetworkFactory<RaftTypes> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> Link {
-        let heartbeats = node.is_replica().then(Heartbeats::default);
-        Link { heartbeats, ..self.new_client(target, node).await }
+        Link { repeats_heartbeats: !node.is_replica(), ..self.new_client(target, node).await }
     }
 }
 
@@ -144,8 +141,9 @@ pub struct Link {
     heard: LastContact,
     /// Whether openraft uses this link to send snapshots.
     is_for_snapshots: bool,
-    /// Set if openraft uses this link for heartbeats to a replica.
-    heartbeats: Option<Heartbeats>,
+    /// Whether a heartbeat is abandoned when the next one is due. A follower whose disk delays the
+    /// answer must still hear from its leader. A replica may be distant, and never campaigns.
+    repeats_heartbeats: bool,
 }
 
 impl Link {
@@ -179,7 +177,7 @@ impl Link {
         limit: Duration,
         ready: impl Future<Output = io::Result<()>>,
     ) -> Option<io::Result<T>> {
-        let asked = instead_of_openrafts(limit, async {
+        let asked = timeout(limit, async {
             let mut conn = self.peer.take().await?;
             // If this fails, the connection is closed. It may be dead, which only a request would
             // show. The next connection brings a new report of the peer, or shows that it has
@@ -210,7 +208,7 @@ impl Link {
         request: &VoteRequest<RaftTypes>,
     ) -> impl Future<Output = io::Result<()>> + use<> {
         let prior_acks = Arc::clone(self.peer.dialer().local().directory.prior_acks());
-        let (last, is_transfer) = (request.last_log_id, request.leadership_transfer);
+        let (last, is_transfer) = (request.last_log_id, request.leadership_transfer_from.is_some());
         async move {
             match prior_acks.may_vote_for(last.as_ref(), is_transfer).await {
                 true => Ok(()),
@@ -243,9 +241,9 @@ impl RaftNetworkV2<RaftTypes> for Link {
         &mut self,
         request: Append,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<RaftTypes>> {
+    ) -> RpcResult<AppendResult<RaftTypes>> {
         let once = stream::iter([request]);
-        let answer = timeout(option.soft_ttl(), async {
+        let answer = timeout(option.hard_ttl(), async {
             let mut run = self.run(once, &option).await?;
             let answer = run.next().await.transpose()?;
             // Returns the connection to the pool.
@@ -253,10 +251,10 @@ impl RaftNetworkV2<RaftTypes> for Link {
             Ok(answer)
         });
         match answer.await {
-            Ok(Ok(Some(appended))) => Ok(appended.into()),
+            Ok(Ok(Some(appended))) => Ok(appended.map_err(Into::into)),
             Ok(Ok(None)) => Err(unreachable(&io::ErrorKind::UnexpectedEof.into())),
             Ok(Err(e)) => Err(e),
-            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, option.soft_ttl())),
+            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, option.hard_ttl())),
         }
     }
 
@@ -265,20 +263,19 @@ impl RaftNetworkV2<RaftTypes> for Link {
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<Appended>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<RaftTypes>>>>>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            if let Some(heartbeats) = &mut self.heartbeats {
-                let answer = match input.next().await {
-                    Some(request) => heartbeats.send(&self.peer, &self.heard, request).await?,
-                    None => None,
-                };
-                return Ok(Box::pin(stream::iter(answer.map(Ok))) as BoxStream<'s, _>);
+            if self.repeats_heartbeats
+                && let Some(request) = input.next().await
+            {
+                let answer = self.append_entries(request, option).await;
+                return Ok(stream::iter([answer]).boxed());
             }
             let run = self.run(input, &option).await?;
-            Ok(Box::pin(run) as BoxStream<'s, _>)
+            Ok(run.map_ok(|appended| appended.map_err(Into::into)).boxed())
         })
     }
 
@@ -287,7 +284,7 @@ impl RaftNetworkV2<RaftTypes> for Link {
         request: VoteRequest<RaftTypes>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<RaftTypes>> {
-        let body = rpc::put_vote_request(&request);
+        let body = rpc::put_vote_request(&request, request.leadership_transfer_from.is_some());
         let kinds = [Kind::Vote, Kind::Voted];
         let may_stand = self.may_stand(&request);
         let limit = option.soft_ttl().max(VOTE_TIMEOUT);
@@ -299,7 +296,7 @@ impl RaftNetworkV2<RaftTypes> for Link {
         request: VoteRequest<RaftTypes>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<RaftTypes>> {
-        let body = rpc::put_vote_request(&request);
+        let body = rpc::put_vote_request(&request, false);
         let kinds = [Kind::PreVote, Kind::PreVoted];
         // Before the first await, so that all requests of a round are counted.
         let may_stand = self.may_stand(&request);

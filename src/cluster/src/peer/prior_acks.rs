@@ -37,7 +37,7 @@
 //! # The leader's lease
 //!
 //! A follower that answers its leader also promises to elect nobody else for some time. The
-//! leader's lease depends on that, but openraft forgets the promise in a restart. So a restarted
+//! leader's lease depends on that, also if the follower loses its data in a restart. So a restarted
 //! node does not vote until that time has passed ([`PriorAcks::may_vote_for`]). It delays vote
 //! requests until then instead of refusing them: if all members start at the same time, refused
 //! candidates would try again only much later.

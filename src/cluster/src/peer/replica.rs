@@ -9,25 +9,14 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream};
-use openraft::{errors::RPCError, raft::StreamAppendError};
-use tokio::task::JoinHandle;
-
-use super::{
-    append::{Run, unreachable},
-    last_contact::LastContact,
-    pool::Peer,
-    rpc::{Append, Appended},
-};
-use crate::raft::{RaftLogId, RaftTypes, convert::id_to_log};
+use super::{pool::Peer, rpc::Append};
+use crate::raft::convert::id_to_log;
 
 /// How long a replica may take to answer an append. No commit or election waits for it.
 pub(super) const STALL: Duration = Duration::from_secs(15);
 
 /// How often an unreachable replica that needs a snapshot is dialled.
 const DIAL_EVERY: Duration = Duration::from_secs(1);
-
-type Answer = Result<Option<Appended>, RPCError<RaftTypes>>;
 
 /// The last entry that is no longer kept for replicas. Clones share it.
 ///
@@ -48,53 +37,6 @@ impl Cutoff {
         }
         Ok(())
     }
-}
-
-/// Heartbeats that may take longer than their interval.
-///
-/// openraft abandons a heartbeat after one interval, which closes its connection. Here the
-/// heartbeat continues in a task, and its answer counts for a later one. That is safe only because
-/// no lease depends on a replica.
-#[derive(Debug, Default)]
-pub(super) struct Heartbeats(Option<(Option<RaftLogId>, JoinHandle<Answer>)>);
-
-impl Heartbeats {
-    /// Sends `request`, unless a heartbeat is in flight, and waits for the next answer.
-    pub(super) async fn send(
-        &mut self,
-        peer: &Arc<Peer>,
-        heard: &LastContact,
-        request: Append,
-    ) -> Answer {
-        let position = request.prev_log_id;
-        let (sent_at, task) = self.0.get_or_insert_with(|| {
-            (
-                position,
-                isthmus_tasks::reported(
-                    "replica-request",
-                    exchange(Arc::clone(peer), heard.clone(), request),
-                )
-                .spawn(),
-            )
-        });
-        let is_current = *sent_at == position;
-        let answer = task.await;
-        self.0 = None;
-        match answer.map_err(|error| unreachable(&error.into()))? {
-            // openraft would take it for a conflict at the current position.
-            Ok(Some(Err(StreamAppendError::Conflict(_)))) if !is_current => Ok(None),
-            answer => answer,
-        }
-    }
-}
-
-async fn exchange(peer: Arc<Peer>, heard: LastContact, request: Append) -> Answer {
-    let conn = peer.take().await.map_err(|error| unreachable(&error))?;
-    let mut run = Run::new(conn, peer, heard, stream::iter([request]));
-    let answer = run.next().await.transpose()?;
-    // Returns the connection to the pool.
-    drop(run.next().await);
-    Ok(answer)
 }
 
 /// Waits until the replica accepts a connection. openraft copies the ledger for each attempt to

@@ -142,20 +142,21 @@ pub(super) fn appended(body: Bytes) -> Result<Appended, Malformed> {
     Ok(appended)
 }
 
-pub(super) fn put_vote_request(request: &VoteRequest<RaftTypes>) -> Bytes {
+pub(super) fn put_vote_request(request: &VoteRequest<RaftTypes>, is_transfer: bool) -> Bytes {
     let mut out = Vec::with_capacity(34);
     out.put_vote(&request.vote);
     out.put_position(request.last_log_id.as_ref());
-    out.put_u8(request.leadership_transfer.into());
+    out.put_u8(is_transfer.into());
     out.into()
 }
 
-pub(super) fn vote_request(body: Bytes) -> Result<VoteRequest<RaftTypes>, Malformed> {
+/// Also returns whether the leader of the previous term asked the candidate to take over.
+pub(super) fn vote_request(body: Bytes) -> Result<(VoteRequest<RaftTypes>, bool), Malformed> {
     let mut reader = Reader::new(body);
-    let mut request = VoteRequest::new(reader.vote()?, reader.position()?);
-    request.leadership_transfer = reader.bool("whether leadership is transferred")?;
+    let request = VoteRequest::new(reader.vote()?, reader.position()?);
+    let is_transfer = reader.bool("whether leadership is transferred")?;
     reader.end()?;
-    Ok(request)
+    Ok((request, is_transfer))
 }
 
 pub(super) fn put_vote_response(response: &VoteResponse<RaftTypes>) -> Bytes {

@@ -73,7 +73,7 @@ where
         });
         self.raft
             .stream_append(accepted.boxed())
-            .map(|answer| answer.map_err(io::Error::other))
+            .map(|answer| Ok(answer.map_err(io::Error::other)?.map_err(Into::into)))
             .boxed()
     }
 
@@ -310,8 +310,8 @@ impl Session<'_> {
             }
             Kind::Vote | Kind::PreVote => {
                 let pre = kind == Kind::PreVote;
-                let vote = rpc::vote_request(body).map_err(io::Error::from)?;
-                let answer = vote_of(self.consensus, self.directory, vote, pre);
+                let (vote, is_transfer) = rpc::vote_request(body).map_err(io::Error::from)?;
+                let answer = vote_of(self.consensus, self.directory, vote, is_transfer, pre);
                 let kind = if pre { Kind::PreVoted } else { Kind::Voted };
                 let done =
                     async move { Ok((request, kind, rpc::put_vote_response(&answer.await?))) };
@@ -336,15 +336,42 @@ impl Session<'_> {
 async fn vote_of(
     consensus: &dyn Consensus,
     directory: &Directory,
-    request: VoteRequest<RaftTypes>,
+    mut request: VoteRequest<RaftTypes>,
+    is_transfer: bool,
     pre: bool,
 ) -> io::Result<VoteResponse<RaftTypes>> {
     let prior_acks = directory.prior_acks();
-    if prior_acks.may_vote_for(request.last_log_id.as_ref(), request.leadership_transfer).await {
+    if prior_acks.may_vote_for(request.last_log_id.as_ref(), is_transfer).await {
+        if is_transfer {
+            request.leadership_transfer_from = predecessor(&request.vote, consensus.current_vote());
+        }
         let mut answer = consensus.vote(request, pre).await?;
         answer.vote_granted &= !(pre && directory.vote_timer().is_running());
         return Ok(answer);
     }
     // openraft delays the next attempt of a candidate whose log is behind.
     Ok(VoteResponse::new(consensus.current_vote(), id_from_log(prior_acks.required()), false))
+}
+
+/// The vote of the leader that handed over to `candidate`, if this node's vote `own` is for it.
+///
+/// The successor campaigns in the next term, and each term has one leader. A delayed transfer
+/// therefore cannot end the lease of a later leader.
+fn predecessor(candidate: &Vote, own: Vote) -> Option<Vote> {
+    let is_previous = candidate.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    is_previous.then_some(Vote { committed: true, ..own })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_is_authorised_only_by_the_previous_term() {
+        let own = Vote::new(5, 1);
+        assert_eq!(predecessor(&Vote::new(6, 2), own), Some(Vote::new_committed(5, 1)));
+        for term in [0, 4, 5, 7] {
+            assert_eq!(predecessor(&Vote::new(term, 2), own), None, "term {term}");
+        }
+    }
 }

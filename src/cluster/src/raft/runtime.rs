@@ -1,6 +1,5 @@
 //! The async runtime for openraft.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
@@ -9,7 +8,6 @@ use openraft::{AsyncRuntime, OptionalSend};
 use rand::TryRng;
 use rand::rngs::ThreadRng;
 
-use super::timeout::Timeout;
 use super::watch::OrderedWatch;
 use crate::draws::drawn;
 
@@ -22,21 +20,21 @@ pub struct Runtime(TokioRuntime);
 pub struct Draws(ThreadRng);
 
 impl TryRng for Draws {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         // The high half.
         Ok((self.try_next_u64()? >> 32) as u32)
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         match drawn() {
             Some(number) => Ok(number),
             None => self.0.try_next_u64(),
         }
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         for piece in bytes.chunks_mut(8) {
             let number = self.try_next_u64()?.to_le_bytes();
             piece.copy_from_slice(&number[..piece.len()]);
@@ -51,7 +49,8 @@ impl AsyncRuntime for Runtime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Draws;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = OrderedWatch;
@@ -78,14 +77,14 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Timeout(Box::pin(TokioRuntime::timeout(duration, future)))
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Timeout(Box::pin(TokioRuntime::timeout_at(deadline, future)))
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -14,9 +14,8 @@ const MESSAGE_ENTRIES_MAX: u64 = 4096;
 pub fn settings() -> Config {
     Config {
         cluster_name: "isthmus".to_owned(),
-        // A restarted leader has lost its lease and does not know what it had confirmed. It must be
-        // elected again.
-        enable_leader_restore: Some(restores_leaders()),
+        // A restarted leader would campaign at once, without a pre-vote, and depose its successor.
+        enable_leader_restore: Some(false),
         // A node that returns from a partition must not depose a working leader.
         enable_pre_vote: Some(true),
         // A follower whose disk lost acknowledged entries gets them again. Until then it votes for
@@ -33,14 +32,6 @@ pub fn settings() -> Config {
         install_snapshot_timeout: 60_000,
         ..Config::default()
     }
-}
-
-#[cfg(debug_assertions)]
-use crate::planted::restores_leaders;
-
-#[cfg(not(debug_assertions))]
-const fn restores_leaders() -> bool {
-    false
 }
 
 #[cfg(test)]

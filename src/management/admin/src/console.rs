@@ -48,9 +48,7 @@ impl Console {
                 hash.update(content.len().to_be_bytes());
                 hash.update(content);
             }
-            let mut hex = format!("{:x}", hash.finalize());
-            hex.truncate(16);
-            hex
+            hex::encode(&hash.finalize()[..8])
         })
     }
 }

@@ -1,6 +1,5 @@
 //! Where the management API is, and how to connect to it.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -90,9 +89,9 @@ pub(super) struct ApiUrl {
 
 /// It never fails, because clap would print the whole value.
 impl FromStr for ApiUrl {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(url: &str) -> Result<ApiUrl, Infallible> {
+    fn from_str(url: &str) -> Result<ApiUrl, !> {
         let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
         // An `@` behind a valid host belongs to the path. Otherwise it ends a password, in which
         // people leave `/`, `?` and `#` unescaped.

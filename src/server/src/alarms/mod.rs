@@ -6,7 +6,6 @@
 
 mod disk;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -84,7 +83,7 @@ impl Alarms {
     }
 
     /// Checks for ever, and tells the broker and the health checks.
-    pub(crate) async fn watch(self, broker: Broker, status: Arc<Status>) -> Infallible {
+    pub(crate) async fn watch(self, broker: Broker, status: Arc<Status>) -> ! {
         let mut pause = Duration::ZERO;
         let (mut given_back, mut is_memory_low) = (Instant::now(), false);
         loop {

@@ -1,6 +1,5 @@
 //! The certificates for connections between nodes, reloaded when their files change.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -98,7 +97,7 @@ impl Certificates {
     }
 
     /// Reloads the files whenever they change.
-    pub(super) async fn reload_at_change(&self) -> Infallible {
+    pub(super) async fn reload_at_change(&self) -> ! {
         tls::at_each_change(&self.files, || self.reload()).await
     }
 }

@@ -417,14 +417,8 @@ pub(super) fn new_id() -> ClusterId {
 
 /// Parses a cluster id of 32 hexadecimal digits.
 pub(super) fn parse(hex: &str) -> Option<ClusterId> {
-    let digits = hex.as_bytes();
-    if digits.len() != 32 {
-        return None;
-    }
     let mut id = [0; 16];
-    for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
+    hex::decode_to_slice(hex, &mut id).ok()?;
     (id != [0; 16]).then_some(ClusterId(id))
 }
 

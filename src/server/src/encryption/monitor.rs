@@ -1,7 +1,6 @@
 //! The background task of an encrypted node: it rotates the data key by age, tests the master key,
 //! and reports a key file that no longer matches the data.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +40,7 @@ struct Failure {
 
 impl Monitor {
     /// Runs until it is dropped.
-    pub(crate) async fn run(self) -> Infallible {
+    pub(crate) async fn run(self) -> ! {
         let (mut failure, mut was_missing) = (None, false);
         // The start has just used the key.
         let mut tested_at = Instant::now();

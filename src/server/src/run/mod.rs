@@ -18,7 +18,6 @@ mod restored;
 mod server;
 mod unlocking;
 
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -264,11 +263,7 @@ struct Reloaded<'s> {
 
 impl Reloaded<'_> {
     /// Reloads certificates and the source at each SIGHUP.
-    async fn reload_at_signals(
-        &self,
-        signals: &mut Signal,
-        manager: &ServiceManager,
-    ) -> Infallible {
+    async fn reload_at_signals(&self, signals: &mut Signal, manager: &ServiceManager) -> ! {
         loop {
             signals.recv().await;
             manager.reloading();
@@ -329,7 +324,7 @@ impl Reloaded<'_> {
     }
 
     /// Reloads certificates whenever their files change.
-    async fn reload_at_changes(&self) -> Infallible {
+    async fn reload_at_changes(&self) -> ! {
         match self.tls {
             Some(tls) => {
                 let (config, broker) = (Arc::clone(self.config), self.broker.clone());
@@ -348,8 +343,8 @@ impl Reloaded<'_> {
 
 /// Keeps the service manager's watchdog quiet during the start: a node that waits for the other
 /// nodes of its cluster counts as started.
-async fn feed_watchdog_at_start(manager: &ServiceManager) -> Infallible {
-    let Some(timeout) = systemd::watchdog() else { return std::future::pending().await };
+async fn feed_watchdog_at_start(manager: &ServiceManager) -> ! {
+    let Some(timeout) = systemd::watchdog() else { std::future::pending().await };
     let mut ticks = tokio::time::interval(timeout / 3);
     loop {
         ticks.tick().await;
@@ -358,8 +353,8 @@ async fn feed_watchdog_at_start(manager: &ServiceManager) -> Infallible {
 }
 
 /// Tells the service manager's watchdog, if there is one, that the broker still answers.
-async fn feed_watchdog(manager: &ServiceManager, broker: &Broker) -> Infallible {
-    let Some(timeout) = systemd::watchdog() else { return std::future::pending().await };
+async fn feed_watchdog(manager: &ServiceManager, broker: &Broker) -> ! {
+    let Some(timeout) = systemd::watchdog() else { std::future::pending().await };
     let mut ticks = tokio::time::interval(timeout / 3);
     loop {
         ticks.tick().await;

@@ -1,7 +1,6 @@
 //! The running server: [`Server::start`] brings it up in steps, and [`Server::stop`] takes them
 //! back in the opposite order.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -352,7 +351,7 @@ impl Server {
         let close_forwarded = async {
             self.peers.as_deref().inspect(|peers| peers.close_clients());
             self.clients.close_forwarded(drain / 2).await;
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let left = tokio::select! {
             // First, so that no further client is accepted.

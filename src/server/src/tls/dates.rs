@@ -1,7 +1,6 @@
 //! When certificates and revocation lists expire: warnings in time, and what `/metrics` says.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -105,7 +104,7 @@ pub(crate) fn warn_of(dated: &[Dated]) {
 }
 
 /// Does the same once a day for each file, as long as it is polled.
-pub(crate) async fn keep_warning(dated: impl Fn() -> Vec<Dated>) -> Infallible {
+pub(crate) async fn keep_warning(dated: impl Fn() -> Vec<Dated>) -> ! {
     let mut said: HashMap<(Kind, PathBuf), i64> = HashMap::new();
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     loop {

@@ -88,12 +88,14 @@ fn value(value: &Any<'_>) -> Option<String> {
         // In practice Latin-1, whatever its standard says.
         Tag::T61String => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
         Tag::BmpString => {
-            let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+            let units = bytes.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair));
             char::decode_utf16(units).collect::<Result<_, _>>().ok()
         }
         Tag::UniversalString => bytes
-            .chunks_exact(4)
-            .map(|four| char::from_u32(u32::from_be_bytes([four[0], four[1], four[2], four[3]])))
+            .as_chunks()
+            .0
+            .iter()
+            .map(|four| char::from_u32(u32::from_be_bytes(*four)))
             .collect(),
         _ => None,
     }

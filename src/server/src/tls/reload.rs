@@ -1,6 +1,5 @@
 //! Reloading certificates, keys and revocation lists when their files change.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -33,7 +32,7 @@ impl Files {
 }
 
 /// Reloads the files of the listeners whenever one of them has changed.
-pub(crate) async fn reload_at_change(config: Arc<Config>, tls: Tls, broker: Broker) -> Infallible {
+pub(crate) async fn reload_at_change(config: Arc<Config>, tls: Tls, broker: Broker) -> ! {
     tokio::select! {
         never = at_each_change(&tls.files, || reload(&config, &tls, &broker)) => never,
         never = close_late(&config, &tls, &broker) => never,
@@ -42,9 +41,9 @@ pub(crate) async fn reload_at_change(config: Arc<Config>, tls: Tls, broker: Brok
 
 /// Closes the connections of clients that were between their TLS handshake and their first words
 /// when a reload revoked their certificates: the broker did not know them yet.
-async fn close_late(config: &Config, tls: &Tls, broker: &Broker) -> Infallible {
+async fn close_late(config: &Config, tls: &Tls, broker: &Broker) -> ! {
     if !config.tls.close_revoked {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     // After this time, whoever was connecting is known or gone.
     let pause = config.limits.handshake_timeout.0 + CHECK_EVERY;
@@ -67,9 +66,9 @@ async fn close_late(config: &Config, tls: &Tls, broker: &Broker) -> Infallible {
 pub(crate) async fn at_each_change<F: Future<Output = ()>>(
     files: &Files,
     reload: impl Fn() -> F,
-) -> Infallible {
+) -> ! {
     if files.paths.is_empty() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let mut loaded = files.stamps.clone();
     let mut seen = loaded.clone();

@@ -1,6 +1,5 @@
 //! The life of one bridge: it opens the source, runs the pump, and starts again after failures.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,7 +132,7 @@ impl Worker {
     }
 
     /// Stores what the next leader needs, every second.
-    async fn keep_record(&self, cx: &Context, plan: &Plan) -> Infallible {
+    async fn keep_record(&self, cx: &Context, plan: &Plan) -> ! {
         let end_ms = cx.definition.lifetime.map(|span| cx.defined_ms + span.as_millis() as u64);
         loop {
             sleep(Duration::from_secs(1)).await;

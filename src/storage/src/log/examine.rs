@@ -1,7 +1,7 @@
 //! Reads the log for [`crate::verify`]. It applies the rules of recovery, but continues after
 //! damage and changes nothing.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     LogId,
@@ -180,7 +180,7 @@ impl Examiner<'_, '_> {
         let mut seal = None;
         let scanned = scan_segment(&bytes, until, |whole| {
             self.record(segment, &whole, &mut report, &mut seal);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         let mut end = match scanned {
             Ok(Ok((_, end))) => end,

@@ -164,7 +164,7 @@ pub(crate) fn scan_on(
     end.last_crc = header.previous_crc;
     let Ok(end) = scan_chain(seed, bytes, end, until, |whole| {
         visit(whole);
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
     Some(end)
 }

@@ -135,28 +135,16 @@ fn give_back_if_requested() {
     }
 }
 
-/// `mi_option_purge_delay`, for which the bindings have no name.
-const PURGE_DELAY: mi::mi_option_t = 15;
-
 /// Sets for how many milliseconds freed pages are kept for reuse, unless `MIMALLOC_PURGE_DELAY`
 /// says so. Call it before other threads are started.
 pub fn keep_freed_pages_ms(ms: u16) {
     // SAFETY: the function stores a number in the allocator's table of options.
-    unsafe { mi::mi_option_set_default(PURGE_DELAY, ms.into()) };
+    unsafe { mi::mi_option_set_default(mi::mi_option_purge_delay, ms.into()) };
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn purge_delay_is_the_right_option() {
-        // SAFETY: the function reads a number from the allocator's table of options.
-        let get = |option| unsafe { mi::mi_option_get(option) };
-        // It is the only one with this default.
-        let found: Vec<_> = (0..24).filter(|option| get(*option) == 1000).collect();
-        assert_eq!(found, [PURGE_DELAY]);
-    }
 
     #[test]
     fn large_blocks_have_no_size_classes() {

@@ -9,7 +9,7 @@ fn a_thread_gives_back_a_page_that_another_thread_emptied() {
     let buffer = black_box(vec![1_u8; 40_000]);
     let address = buffer.as_ptr();
     // SAFETY: the function accepts any address, and does not read from it.
-    let is_kept = || unsafe { libmimalloc_sys::mi_is_in_heap_region(address.cast()) };
+    let is_kept = || unsafe { libmimalloc_sys::mi_any_heap_contains(address.cast()) };
     let allocate = || drop(black_box(Vec::<u8>::with_capacity(1 << 20)));
     std::thread::spawn(|| drop(buffer)).join().expect("the thread frees the buffer");
 

@@ -62,6 +62,6 @@ mod avx2 {
 #[test]
 fn libraries_that_name_no_provider_get_this_one() {
     let ours = provider();
-    let theirs = rustls::ClientConfig::builder();
-    assert_eq!(theirs.crypto_provider().cipher_suites, ours.cipher_suites);
+    let theirs = CryptoProvider::get_default().expect("it was installed");
+    assert_eq!(theirs.cipher_suites, ours.cipher_suites);
 }

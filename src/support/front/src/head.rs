@@ -115,11 +115,10 @@ impl Head {
 
 /// Unmasks `bytes`, and rotates the mask for the bytes that follow.
 pub(crate) fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
-    let mut words = bytes.chunks_exact_mut(4);
-    for word in &mut words {
+    let (words, rest) = bytes.as_chunks_mut::<4>();
+    for word in words {
         word.iter_mut().zip(*mask).for_each(|(byte, mask)| *byte ^= mask);
     }
-    let rest = words.into_remainder();
     rest.iter_mut().zip(*mask).for_each(|(byte, mask)| *byte ^= mask);
     mask.rotate_left(rest.len());
 }

@@ -1,6 +1,5 @@
 //! The handshake of WebSockets (RFC 6455, section 4), which selects the protocol.
 
-use std::convert::Infallible;
 use std::future::{poll_fn, ready};
 use std::io;
 use std::net::IpAddr;
@@ -154,7 +153,7 @@ where
         let why = || format!("{} {}", response.status(), response.body().trim_end());
         let told = agreed.map(|agreed| (agreed, origin::is_local(&request))).ok_or_else(why);
         *outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
-        ready(Ok::<_, Infallible>(response))
+        ready(Ok::<_, !>(response))
     });
     // The caller limits the time.
     let mut connection = http1::Builder::new()

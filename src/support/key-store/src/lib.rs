@@ -1,6 +1,6 @@
 //! Reads Java's key stores and trust stores in the PKCS #12 format. Certificates and keys are DER.
 
-use p12_keystore::{KeyStore, KeyStoreEntry};
+use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
 
@@ -59,10 +59,12 @@ fn open(bytes: &[u8], password: &str) -> Result<KeyStore, Error> {
     if is_legacy(bytes) {
         return Err(Error::Legacy);
     }
-    KeyStore::from_pkcs12(bytes, password).map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) => Error::Password,
-        other => Error::Unreadable(other.to_string()),
-    })
+    KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict).map_err(
+        |error| match error {
+            p12_keystore::error::Error::MacError(_) => Error::Password,
+            other => Error::Unreadable(other.to_string()),
+        },
+    )
 }
 
 /// Reads a key store.
@@ -73,8 +75,8 @@ pub fn identity(bytes: &[u8], password: &str) -> Result<Identity, Error> {
     let (store, mut all) = (open(bytes, password)?, Vec::new());
     for (_, entry) in store.entries() {
         if let KeyStoreEntry::PrivateKeyChain(entry) = entry {
-            let chain = entry.chain().iter().map(|each| each.as_der().to_vec()).collect();
-            all.push(Identity { chain, key: entry.key().to_vec() });
+            let chain = entry.certs().iter().map(|each| each.as_der().to_vec()).collect();
+            all.push(Identity { chain, key: entry.key().as_der().to_vec() });
         }
     }
     let count = all.len();
@@ -89,7 +91,7 @@ pub fn trusted(bytes: &[u8], password: &str) -> Result<Trusted, Error> {
     let store = open(bytes, password)?;
     let all = store.entries().filter_map(|(_, entry)| match entry {
         KeyStoreEntry::Certificate(certificate) => Some(certificate),
-        KeyStoreEntry::PrivateKeyChain(entry) => entry.chain().first(),
+        KeyStoreEntry::PrivateKeyChain(entry) => entry.certs().first(),
         KeyStoreEntry::Secret(_) => None,
     });
     let (authorities, peers): (Vec<_>, Vec<_>) =

@@ -11,10 +11,10 @@ use lapin::options::{
     BasicQosOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueBindOptions,
     QueueDeclareOptions,
 };
-use lapin::publisher_confirm::Confirmation;
-use lapin::types::{AMQPValue, FieldTable};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{
-    BasicProperties, Channel, Connection, ConnectionProperties, Consumer, ErrorKind, ExchangeKind,
+    BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, Consumer, ErrorKind,
+    ExchangeKind,
 };
 
 const PERSISTENT: u8 = 2;
@@ -23,7 +23,7 @@ const PERSISTENT: u8 = 2;
 struct Fixture {
     connection: Connection,
     channel: Channel,
-    queue: String,
+    queue: ShortString,
     _broker: Broker,
 }
 
@@ -37,11 +37,11 @@ impl Fixture {
             let channel = connection.create_channel().await.expect("a channel opens");
             let exclusive = QueueDeclareOptions { exclusive: true, ..Default::default() };
             let queue = channel
-                .queue_declare("", exclusive, FieldTable::default())
+                .queue_declare("".into(), exclusive, FieldTable::default())
                 .await
                 .expect("a queue is declared")
                 .name()
-                .to_string();
+                .clone();
             Self { connection, channel, queue, _broker: broker }
         })
     }
@@ -50,7 +50,7 @@ impl Fixture {
         let mandatory = BasicPublishOptions { mandatory: true, ..Default::default() };
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
         self.channel
-            .basic_publish(exchange, key, mandatory, body, properties)
+            .basic_publish(exchange.into(), key.into(), mandatory, body, properties)
             .await
             .expect("the publish is sent")
             .await
@@ -66,7 +66,12 @@ impl Fixture {
 
     async fn consume(&self) -> Consumer {
         self.channel
-            .basic_consume(&self.queue, "", BasicConsumeOptions::default(), FieldTable::default())
+            .basic_consume(
+                self.queue.clone(),
+                "".into(),
+                BasicConsumeOptions::default(),
+                FieldTable::default(),
+            )
             .await
             .expect("the consumer starts")
     }
@@ -88,8 +93,8 @@ fn confirmed_messages_arrive_in_order() {
             let confirm = fixture
                 .channel
                 .basic_publish(
-                    "",
-                    &fixture.queue,
+                    "".into(),
+                    fixture.queue.clone(),
                     BasicPublishOptions::default(),
                     &number.to_be_bytes(),
                     BasicProperties::default().with_delivery_mode(PERSISTENT),
@@ -122,7 +127,10 @@ fn returns_unroutable_messages() {
         let returned = confirmation.take_message().expect("the message is returned");
         assert_eq!(returned.reply_code, 312);
         assert_eq!(returned.delivery.data, b"back");
-        assert_eq!(fixture.publish("", &fixture.queue, b"x").await, Confirmation::Ack(None));
+        assert_eq!(
+            fixture.publish("", fixture.queue.as_str(), b"x").await,
+            Confirmation::Ack(None)
+        );
     });
 }
 
@@ -131,7 +139,7 @@ fn requeued_message_is_redelivered() {
     let fixture = Fixture::new();
     block_on(async {
         fixture.confirm_select().await;
-        fixture.publish("", &fixture.queue, b"again").await;
+        fixture.publish("", fixture.queue.as_str(), b"again").await;
         let mut consumer = fixture.consume().await;
         let first = next(&mut consumer).await;
         let requeue = BasicNackOptions { requeue: true, ..Default::default() };
@@ -159,8 +167,8 @@ fn keeps_headers_and_properties() {
         fixture
             .channel
             .basic_publish(
-                "",
-                &fixture.queue,
+                "".into(),
+                fixture.queue.clone(),
                 BasicPublishOptions::default(),
                 b"x",
                 properties.clone(),
@@ -171,7 +179,7 @@ fn keeps_headers_and_properties() {
             .expect("a confirm comes");
         let got = fixture
             .channel
-            .basic_get(&fixture.queue, BasicGetOptions { no_ack: true })
+            .basic_get(fixture.queue.clone(), BasicGetOptions { no_ack: true })
             .await
             .expect("the get is answered")
             .expect("a message is there");
@@ -183,19 +191,24 @@ fn keeps_headers_and_properties() {
 fn topic_exchange_routes_by_pattern() {
     let fixture = Fixture::new();
     block_on(async {
-        let exchange = fixture.queue.replace("amq.gen-", "topic.");
+        let exchange = fixture.queue.as_str().replace("amq.gen-", "topic.");
         let auto_delete = ExchangeDeclareOptions { auto_delete: true, ..Default::default() };
         fixture
             .channel
-            .exchange_declare(&exchange, ExchangeKind::Topic, auto_delete, FieldTable::default())
+            .exchange_declare(
+                exchange.as_str().into(),
+                ExchangeKind::Topic,
+                auto_delete,
+                FieldTable::default(),
+            )
             .await
             .expect("the exchange is declared");
         fixture
             .channel
             .queue_bind(
-                &fixture.queue,
-                &exchange,
-                "*.eu.#",
+                fixture.queue.clone(),
+                exchange.as_str().into(),
+                "*.eu.#".into(),
                 QueueBindOptions::default(),
                 FieldTable::default(),
             )
@@ -218,7 +231,7 @@ fn channel_error_keeps_the_connection() {
         let passive = QueueDeclareOptions { passive: true, ..Default::default() };
         let error = fixture
             .channel
-            .queue_declare("no-such-queue", passive, FieldTable::default())
+            .queue_declare("no-such-queue".into(), passive, FieldTable::default())
             .await
             .expect_err("the queue is missing");
         let ErrorKind::ProtocolError(closed) = error.kind() else { panic!("{error}") };
@@ -236,7 +249,7 @@ fn confirms_are_not_delayed() {
         let mut took = Vec::new();
         for _ in 0..50 {
             let started = Instant::now();
-            fixture.publish("", &fixture.queue, b"x").await;
+            fixture.publish("", fixture.queue.as_str(), b"x").await;
             took.push(started.elapsed());
         }
         // The first ones prove nothing: TCP acknowledges them at once.

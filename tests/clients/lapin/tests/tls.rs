@@ -9,10 +9,9 @@ use lapin::options::{
     BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, ConfirmSelectOptions,
     QueueDeclareOptions,
 };
-use lapin::publisher_confirm::Confirmation;
 use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
 use lapin::types::FieldTable;
-use lapin::{BasicProperties, Connection, ConnectionProperties};
+use lapin::{BasicProperties, Confirmation, Connection, ConnectionProperties};
 
 const MESSAGES: u32 = 500;
 /// Longer than a TLS record.
@@ -32,7 +31,8 @@ async fn connect(broker: &Broker, config: OwnedTLSConfig) -> lapin::Result<Conne
     // lapin takes the default provider of the process, and this installs one.
     isthmus_ciphers::provider();
     let properties = ConnectionProperties::default();
-    Connection::connect_with_config(&broker.tls_uri(), properties, config).await
+    let runtime = lapin::runtime::default_runtime()?;
+    Connection::connect_with_config(&broker.tls_uri(), properties, config, runtime).await
 }
 
 /// Publishes and consumes messages with confirms and acknowledgements.
@@ -41,21 +41,22 @@ async fn exchange_messages(connection: &Connection) {
     let confirmed = ConfirmSelectOptions::default();
     channel.confirm_select(confirmed).await.expect("confirms are on");
     let exclusive = QueueDeclareOptions { exclusive: true, ..Default::default() };
-    let queue = channel.queue_declare("", exclusive, FieldTable::default()).await;
-    let queue = queue.expect("a queue is declared").name().to_string();
+    let queue = channel.queue_declare("".into(), exclusive, FieldTable::default()).await;
+    let queue = queue.expect("a queue is declared").name().clone();
     let mut confirms = Vec::new();
     for number in 0..MESSAGES {
         let mut body = vec![0; if number % 100 == 0 { BODY_BYTES } else { 4 }];
         body[..4].copy_from_slice(&number.to_be_bytes());
         let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
-        let sent = channel.basic_publish("", &queue, options, &body, properties).await;
+        let sent =
+            channel.basic_publish("".into(), queue.clone(), options, &body, properties).await;
         confirms.push(sent.expect("the publish is sent"));
     }
     for confirm in confirms {
         assert_eq!(confirm.await.expect("a confirm comes"), Confirmation::Ack(None));
     }
     let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
-    let consumer = channel.basic_consume(&queue, "", options, arguments).await;
+    let consumer = channel.basic_consume(queue.clone(), "".into(), options, arguments).await;
     let mut consumer = consumer.expect("a consumer starts");
     for number in 0..MESSAGES {
         let delivery = consumer.next().await.expect("a delivery").expect("no error");

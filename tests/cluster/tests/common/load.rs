@@ -28,7 +28,8 @@ where
         .map(|first| async move {
             let numbers = first..to.min(first + BATCH);
             let batch = numbers.map(|number| proposal(number, 100 + number as usize % 100));
-            let answers = raft.client_write_many(batch).await.expect("openraft runs");
+            let answers =
+                raft.client_write_many(batch, Default::default()).await.expect("openraft runs");
             let answers: Vec<_> = answers.try_collect().await.expect("openraft runs");
             for answer in answers {
                 answer.unwrap_or_else(|e| panic!("a proposal was refused: {e:?}"));

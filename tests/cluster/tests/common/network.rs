@@ -17,8 +17,8 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
@@ -131,7 +131,7 @@ impl RaftNetworkV2<RaftTypes> for Link {
         &mut self,
         rpc: AppendEntriesRequest<RaftTypes>,
         _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<RaftTypes>> {
+    ) -> RpcResult<AppendResult<RaftTypes>> {
         let open = self.open()?;
         open.pass(open.target.append_entries(rpc).await)
     }
@@ -141,7 +141,7 @@ impl RaftNetworkV2<RaftTypes> for Link {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<RaftTypes>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<RaftTypes>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {

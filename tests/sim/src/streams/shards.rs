@@ -44,7 +44,7 @@ fn reshard(mut map: ShardMap, rng: &mut Rng) -> ShardMap {
     let ranges: Vec<RangeInclusive<u128>> = if parents.len() == 1 {
         vec![first..=middle, middle + 1..=last]
     } else {
-        vec![first..=last]
+        vec![RangeInclusive::new(first, last)]
     };
     let parents: Vec<u32> = parents.iter().map(|parent| parent.number).collect();
     for shard in map.shards.iter_mut().filter(|shard| parents.contains(&shard.number)) {

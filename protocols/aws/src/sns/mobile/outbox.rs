@@ -183,10 +183,7 @@ async fn run(shared: Arc<Shared>, place: Place) {
     tracing::debug!(queue, %error, "SNS delivery task ended");
 }
 
-async fn empty(
-    shared: Arc<Shared>,
-    place: Place,
-) -> Result<std::convert::Infallible, CommandError> {
+async fn empty(shared: Arc<Shared>, place: Place) -> Result<!, CommandError> {
     delivery::wait_until_resumed(&shared).await?;
     let client = service_client(&shared.broker, &place.0).await?;
     let courier = Arc::new(Courier { shared, client, place, logged_s: AtomicI64::new(0) });

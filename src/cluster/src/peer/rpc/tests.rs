@@ -39,7 +39,7 @@ fn members() -> Membership {
     .expect("valid")
 }
 
-fn payload() -> impl Strategy<Value = EntryPayload<Proposal, u64, MemberNode>> {
+fn payload() -> impl Strategy<Value = EntryPayload<Proposal, crate::raft::Membership>> {
     prop_oneof![
         Just(EntryPayload::Blank),
         Just(EntryPayload::Membership(members())),
@@ -129,9 +129,8 @@ proptest! {
         ] {
             passes(&put_appended(&value), &value, appended)?;
         }
-        let mut request = VoteRequest::new(vote, position);
-        request.leadership_transfer = granted;
-        passes(&put_vote_request(&request), &request, vote_request)?;
+        let request = VoteRequest::new(vote, position);
+        passes(&put_vote_request(&request, granted), &(request, granted), vote_request)?;
         let response = VoteResponse::new(vote, position, granted);
         passes(&put_vote_response(&response), &response, vote_response)?;
         let request = TransferLeaderRequest::new(vote, id.index, position);

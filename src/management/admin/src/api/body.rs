@@ -1,6 +1,5 @@
 //! The bodies of requests.
 
-use std::convert::Infallible;
 use std::marker::PhantomData;
 
 use axum::Json;
@@ -19,9 +18,9 @@ use super::ApiError;
 pub(crate) struct Body<T>(pub(crate) Result<T, ApiError>);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Infallible> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, !> {
         let is_import = request.uri().path().ends_with(isthmus_api::mqtt_import::PATH_END);
         let max = if is_import { json_size::IMPORT_MAX } else { json_size::REQUEST_MAX };
         let bytes = Bytes::from_request(request, state).await;

@@ -6,7 +6,6 @@
 //! the mirror, and the page is written while it is sent, so that 100,000 queues cost neither the
 //! core's time nor much memory.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -195,7 +194,7 @@ async fn page(
     pieces.extend(own);
     let end = std::iter::once_with(move || Page::new(format).finish());
     let text = std::iter::once(head.take()).chain(pieces.into_iter().flatten()).chain(end);
-    let body = Body::from_stream(stream::iter(text.map(Ok::<_, Infallible>)));
+    let body = Body::from_stream(stream::iter(text.map(Ok::<_, !>)));
     Ok(([(header::CONTENT_TYPE, format.content_type())], body).into_response())
 }
 

@@ -1,6 +1,5 @@
 //! Runs the applications until the demo is stopped.
 
-use std::convert::Infallible;
 use std::f64::consts::TAU;
 use std::future::pending;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -93,11 +92,7 @@ impl Run<'_> {
     }
 
     /// Keeps the connection in `slot`, where the caller finds it after cancelling this.
-    async fn stay_connected<C: Client>(
-        &self,
-        app: &App,
-        slot: &mut Option<C>,
-    ) -> Outcome<Infallible> {
+    async fn stay_connected<C: Client>(&self, app: &App, slot: &mut Option<C>) -> Outcome<!> {
         let connect = || async { timeout(CONNECT_TIMEOUT, C::connect(self.site, app)).await? };
         let mut client = slot.insert(connect().await?);
         self.connected.wait().await;
@@ -132,7 +127,7 @@ async fn produce(
     rate: f64,
     message: fn(&App, u64) -> Message,
     next_id: &mut u64,
-) -> Outcome<Infallible> {
+) -> Outcome<!> {
     let (mut due, offset) = (Instant::now(), random_range(0.0..TAU));
     loop {
         client.publish(&app.address, &message(app, *next_id)).await?;
@@ -146,11 +141,7 @@ async fn produce(
     }
 }
 
-async fn consume(
-    client: &mut impl Client,
-    work: Duration,
-    rejects: Option<&str>,
-) -> Outcome<Infallible> {
+async fn consume(client: &mut impl Client, work: Duration, rejects: Option<&str>) -> Outcome<!> {
     loop {
         let body = client.receive().await?;
         sleep(work.mul_f64(random_range(0.5..1.5))).await;

@@ -1,4 +1,3 @@
-use std::convert::Infallible;
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +21,7 @@ async fn echo_server() -> (String, Arc<AtomicUsize>) {
             count.fetch_add(1, Ordering::SeqCst);
             let echo = hyper::service::service_fn(|request: Request<Incoming>| async move {
                 let text = format!("{} {:?}", request.uri(), request.headers()[HOST]);
-                Ok::<_, Infallible>(Response::new(text))
+                Ok::<_, !>(Response::new(text))
             });
             let server = hyper::server::conn::http1::Builder::new();
             tokio::spawn(server.serve_connection(TokioIo::new(socket), echo));
@@ -161,7 +160,7 @@ async fn speaks_http2_with_prior_knowledge_through_a_tunnel() {
         assert!(head.starts_with(format!("CONNECT {address} ").as_bytes()));
         socket.write_all(b"HTTP/1.0 200 Connection established\r\n\r\n").await.expect("written");
         let version = hyper::service::service_fn(|request: Request<Incoming>| async move {
-            Ok::<_, Infallible>(Response::new(format!("{:?}", request.version())))
+            Ok::<_, !>(Response::new(format!("{:?}", request.version())))
         });
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         server.serve_connection(TokioIo::new(socket), version).await

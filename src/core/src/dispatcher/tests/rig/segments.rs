@@ -1,11 +1,9 @@
 //! The segments of streams: writing them, and the reads that the dispatcher asks for.
 
-use std::convert::Infallible;
-
 use super::*;
 use crate::stream::{ReadError, Segment};
 
-fn read(pages: &HashMap<PageKey, Bytes>, key: PageKey) -> Result<Bytes, ReadError<Infallible>> {
+fn read(pages: &HashMap<PageKey, Bytes>, key: PageKey) -> Result<Bytes, ReadError<!>> {
     pages.get(&key).cloned().ok_or(ReadError::Gone(key))
 }
 

@@ -1,6 +1,5 @@
 //! The key ring: the keys with which all nodes encrypt what clients keep ([`isthmus_auth::KeyRing`]).
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Json;
@@ -49,7 +48,7 @@ impl Api {
 
     /// Creates the key ring, and encrypts it again when the node has another secret.
     /// Says what is wrong with it.
-    pub async fn keep_key_ring(&self) -> Infallible {
+    pub async fn keep_key_ring(&self) -> ! {
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         let mut said = None;
         loop {

@@ -120,7 +120,7 @@ impl DefinitionsFile {
     fn digest(&self, starts_links: bool) -> Value {
         let option = if starts_links { "start_bridges" } else { "" };
         let digest = Sha256::new().chain_update(&self.json).chain_update(option).finalize();
-        Value::String(format!("{digest:x}"))
+        Value::String(hex::encode(digest))
     }
 }
 

@@ -4,7 +4,6 @@
 //! The client takes what it can; what it does not take in time is left out and counted.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -109,7 +108,7 @@ pub(super) async fn follow(
     isthmus_tasks::reported("api-request", following.run(client)).spawn();
     let lines = stream::unfold(lines, |mut lines: mpsc::Receiver<String>| async move {
         let next = lines.recv().await?;
-        Some((Ok::<_, Infallible>(next), lines))
+        Some((Ok::<_, !>(next), lines))
     });
     let headers =
         [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];

@@ -6,7 +6,6 @@ pub(crate) mod search;
 
 use std::borrow::Cow;
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Json;
@@ -60,9 +59,9 @@ pub(super) const ROUTES: &[Route] = table! {
 pub(crate) struct Kind(pub(crate) SettingKind);
 
 impl<S: Send + Sync> FromRequestParts<S> for Kind {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Kind, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Kind, !> {
         let is_operators = parts.uri.path().starts_with("/api/operator-policies");
         Ok(Kind(if is_operators { SettingKind::OperatorPolicy } else { SettingKind::Policy }))
     }

@@ -144,7 +144,7 @@ impl Bridges {
         let migration = self.shared.migration()?;
         let state = migration.state(&self.shared);
         let view = self.following.view.lock();
-        let view = Some(&*view).filter(|_| state == MigrationState::Running);
+        let view = (state == MigrationState::Running).then_some(&*view);
         Some(MigrationStatus {
             from: migration.origin,
             state,

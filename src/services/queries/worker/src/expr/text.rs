@@ -99,9 +99,9 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
             let code = row.integer(0);
             Ok(Some((code >= 0).then_some(char::from(code as u8)).into_iter().collect()))
         }),
-        ("md5", [_]) => map_text(name, &texts()?, |row| {
-            Ok(Some(format!("{:x}", Md5::digest(row.text(0))).into()))
-        }),
+        ("md5", [_]) => {
+            map_text(name, &texts()?, |row| Ok(Some(hex::encode(Md5::digest(row.text(0))).into())))
+        }
         ("overlay", _) => unsupported(name, "SUBSTRING and ||"),
         // DataFusion's functions of these names take an encoding, and Flink's a character set.
         ("encode" | "decode", [_, to]) if matches!(to.constant_text(), Some("hex" | "base64")) => {

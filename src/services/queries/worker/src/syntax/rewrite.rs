@@ -1,7 +1,6 @@
 //! Rewrites Flink's queries into forms that DataFusion plans.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
@@ -22,9 +21,9 @@ pub fn rewritten<T: VisitMut>(mut node: T) -> T {
 struct Rewriter;
 
 impl VisitorMut for Rewriter {
-    type Break = Infallible;
+    type Break = !;
 
-    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<!> {
         name_repeated_columns(&mut select.projection);
         if let GroupByExpr::Expressions(groups, _) = &mut select.group_by {
             *groups = groups.drain(..).flat_map(window_bounds).collect();
@@ -36,14 +35,14 @@ impl VisitorMut for Rewriter {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Infallible> {
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<!> {
         if let TableFactor::NestedJoin { table_with_joins, .. } = table {
             enclose_unnests(table_with_joins);
         }
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<!> {
         match expr {
             Expr::CompoundFieldAccess { root, access_chain } => quote_fields(root, access_chain),
             // Processing time has watermarks too, so both functions give the same time attribute.
@@ -132,7 +131,7 @@ fn bare(expr: &Expr) -> Expr {
         if let Some(simpler) = simpler {
             *expr = simpler;
         }
-        ControlFlow::<Infallible>::Continue(())
+        ControlFlow::<!>::Continue(())
     });
     bare
 }

@@ -242,9 +242,9 @@ impl LambdaEndpoint {
     {
         let mut turn = None;
         if self.is_serial(invocation.function) {
+            let guard = Arc::clone(&self.turn).lock_owned().await;
             // The invocations before it may show that this is no emulator.
-            turn = Some(Arc::clone(&self.turn).lock_owned().await)
-                .filter(|_| self.is_serial(invocation.function));
+            turn = self.is_serial(invocation.function).then_some(guard);
         }
         let (function, kind) = self.adapt(invocation);
         let (head, event) = (function.invocation(kind), invocation.event.clone());
