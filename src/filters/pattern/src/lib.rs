@@ -5,6 +5,7 @@
 //! such as `^(?!amq\.).*`, need backtracking, which can take for ever; so its steps are limited.
 
 mod coverage;
+mod expansion;
 mod literals;
 mod names;
 mod pcre;
@@ -115,6 +116,9 @@ impl Pattern {
             .max_prog_size(INSTRUCTIONS_MAX)
             .build();
         match backtracking {
+            Ok(_) if repeats_too_often(pattern) => Err(PatternError(format!(
+                "its repetitions and calls take more than {STEPS_MAX} steps; use smaller counts"
+            ))),
             Ok(regex) => {
                 let is_reported = AtomicBool::new(false);
                 Ok(Engine::Backtracking(Arc::new(Backtracking { regex, is_reported })))
@@ -215,6 +219,12 @@ fn calls_impossible_group(pattern: &str) -> bool {
     Expr::parse_tree(pattern).is_ok_and(|tree| tree.expr.has_descendant_or_self(is_impossible))
 }
 
+fn repeats_too_often(pattern: &str) -> bool {
+    // The elements that are written out already are limited by the size.
+    let max = STEPS_MAX + 2 * pattern.len();
+    Expr::parse_tree(pattern).is_ok_and(|tree| expansion::exceeds(&tree.expr, max))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -281,9 +291,18 @@ mod tests {
             assert_eq!(Pattern::check(pattern).map_err(|e| e.to_string()), Err(error.clone()));
             assert!(error.contains(expected), "{pattern}: {error}");
         }
-        // Each level of this calls the next one twice.
-        let calls: String = (1..40).map(|n| format!("(a\\g<{}>\\g<{}>)", n + 1, n + 1)).collect();
-        assert!(Pattern::new(&format!("(?!b){calls}(a)")).is_err(), "too large");
+    }
+
+    #[test]
+    fn endless_repetitions_are_refused() {
+        // Each level calls the next one twice.
+        let calls: String = (2..41).map(|next| format!(r"(\g<{next}>\g<{next}>)")).collect();
+        for pattern in [&format!("(?!b){calls}()"), r"(?:(?:(?:(?=a)()){1000}){1000}){1000}\1"] {
+            let error = Pattern::new(pattern).expect_err(pattern).to_string();
+            assert!(error.contains("smaller counts"), "{pattern}: {error}");
+        }
+        check(r"^(?!b)(a{2}){100}\g<1>$", &[&"a".repeat(202)], &["aa"]);
+        check(r"^(<\g<1>*>)$", &["<<><>>"], &["<<>"]);
     }
 
     #[test]
