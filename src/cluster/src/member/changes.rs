@@ -125,9 +125,16 @@ impl Member {
         entry: Option<RaftLogId>,
         change: Change,
     ) -> Result<RaftLogId, ChangeError> {
-        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: entry };
-        let changed = self.raft.change_membership_if(change, false, [unchanged]).await;
-        changed.map(|response| response.log_id).map_err(refused)
+        let until = Instant::now() + self.changes.election_timeout;
+        loop {
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: entry };
+            let changed = self.raft.change_membership_if(change.clone(), false, [unchanged]).await;
+            match changed.map_err(refused) {
+                // After a slow commit, only the next heartbeat renews the lease.
+                Err(ChangeError::NoMajority) if Instant::now() < until => sleep(CHANGE_AGAIN).await,
+                result => return result.map(|response| response.log_id),
+            }
+        }
     }
 
     /// Waits until a majority of `voters` has intact data and has stored the entry `index`.

@@ -35,8 +35,8 @@ pub struct PeerStatus {
     pub peer: MemberAddress,
     /// Whether it votes.
     pub is_voter: bool,
-    /// Whether it votes and has finished joining. Until then, the earlier voters still need a
-    /// majority of their own, so operators must not count on it.
+    /// Whether it votes and has finished joining. Until then, the change may be undone or
+    /// still needs a majority of the earlier voters, so operators must not count on it.
     pub is_established_voter: bool,
     /// Whether it is a disaster-recovery replica.
     pub is_replica: bool,
@@ -306,6 +306,7 @@ impl Member {
         let metrics = metrics.borrow_watched();
         let role_state = self.role_state.borrow();
         let stored = &metrics.membership_config;
+        let committed = metrics.committed_membership_config.membership();
         let voters: BTreeSet<u64> = stored.membership().voter_ids().collect();
         let matched = |id: &u64| {
             let log_id = (*metrics.replication.as_ref()?.get(id)?)?;
@@ -323,7 +324,7 @@ impl Member {
                 addr: addresses.reached(MemberId(*id)).unwrap_or_else(|| node.addr.clone()),
             },
             is_voter: voters.contains(id),
-            is_established_voter: is_established_voter(stored.membership(), *id),
+            is_established_voter: is_established_voter(stored.membership(), committed, *id),
             is_replica: node.is_replica(),
             lag: matched(id).filter(|_| node.is_replica()).map(lag),
             matched: matched(id),
@@ -343,8 +344,11 @@ impl Member {
     }
 }
 
-fn is_established_voter(members: &Membership, id: u64) -> bool {
-    members.get_joint_config().first().is_some_and(|voters| voters.contains(&id))
+fn is_established_voter(newest: &Membership, committed: &Membership, id: u64) -> bool {
+    // The first voters of a cluster do not join it.
+    let is_first = committed.voter_ids().next().is_none();
+    let is_committed = is_first || committed.voter_ids().any(|voter| voter == id);
+    is_committed && newest.get_joint_config().first().is_some_and(|voters| voters.contains(&id))
 }
 
 /// Whether `a` is a later incarnation of the same node as `b`.
@@ -363,8 +367,13 @@ pub(super) fn refused(
         openraft::errors::ClientWriteError<crate::raft::RaftTypes>,
     >,
 ) -> ChangeError {
-    use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+    use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
     match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(refusal))
+            if refusal.reason == ForwardReason::LeaseExpired =>
+        {
+            ChangeError::NoMajority
+        }
         RaftError::APIError(
             ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
         ) => ChangeError::NotLeader,
@@ -387,15 +396,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_joining_node_is_not_established_while_the_membership_is_joint() {
-        let established = |configs: &[[u64; 3]]| {
+    fn a_joining_node_is_not_established_until_the_change_is_complete() {
+        let members = |configs: &[&[u64]]| {
             let nodes: BTreeMap<u64, MemberNode> =
                 (1..=4).map(|id| (id, MemberNode::new(String::new()))).collect();
-            let configs = configs.iter().copied().map(BTreeSet::from).collect();
-            let members = Membership::new(configs, nodes).expect("valid");
-            (1..=4).filter(|id| is_established_voter(&members, *id)).collect::<Vec<u64>>()
+            let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
+            Membership::new(configs, nodes).expect("valid")
         };
-        assert_eq!(established(&[[1, 2, 3], [1, 2, 4]]), [1, 2, 3]);
-        assert_eq!(established(&[[1, 2, 4]]), [1, 2, 4]);
+        let established = |newest, committed| {
+            (1..=4).filter(|id| is_established_voter(newest, committed, *id)).collect::<Vec<u64>>()
+        };
+        let (before, added) = (members(&[&[1, 2, 3]]), members(&[&[1, 2, 3, 4]]));
+        let (joint, replaced) = (members(&[&[1, 2, 3], &[1, 2, 4]]), members(&[&[1, 2, 4]]));
+        assert_eq!(established(&joint, &joint), [1, 2, 3]);
+        assert_eq!(established(&replaced, &joint), [1, 2, 4]);
+        assert_eq!(established(&added, &before), [1, 2, 3]);
+        assert_eq!(established(&added, &added), [1, 2, 3, 4]);
+        let none = Membership::default();
+        assert_eq!(established(&before, &none), [1, 2, 3]);
     }
 }
