@@ -18,7 +18,7 @@ struct Provider {
 
 impl Provider {
     fn new() -> Self {
-        let pair = rcgen::KeyPair::generate().expect("a key");
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let key = EncodingKey::from_ec_der(&pair.serialize_der());
         let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).expect("a public key");
         jwk.common.key_id = Some("one".to_owned());

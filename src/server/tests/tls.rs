@@ -426,6 +426,9 @@ fn devices_are_equipped_renewed_and_revoked() {
     let names = dir.path().join("names.txt");
     fs::write(&names, "device-1\ndevice-2\n\ndevice 3/a\n").expect("written");
     done(&["client", "--names", &names.display().to_string()]);
+    let key = fs::read_to_string(devices.join("clients/device-1.key")).expect("a key file");
+    let key = KeyPair::from_pem(&key).expect("a key");
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256, "small devices need this curve");
     let again = certs(&["client", "device-4", "device-1"]);
     let said = String::from_utf8(again.stderr).expect("UTF-8");
     assert!(said.contains("device-1 already has a certificate"), "{said}");

@@ -122,7 +122,7 @@ impl Authority {
         subject(&mut params, name, days);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let made = params.self_signed(&key)?;
         let made_in = DirBuilder::new().recursive(true).mode(0o700).create(dir);
         made_in.map_err(|source| CertsError::Write { path: dir.display().to_string(), source })?;
@@ -345,6 +345,11 @@ pub(super) fn reason(error: &rustls::pki_types::pem::Error) -> String {
         Error::NoItemsFound => "the file contains no PEM section of the expected type".to_owned(),
         error => format!("invalid PEM: {error:?}"),
     }
+}
+
+/// A P-256 key. Small devices take much longer for other curves, or lack them.
+pub(super) fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use std::time::SystemTime;
 use clap::Args;
 use isthmus_cli::units::days_in;
 use isthmus_model::{unix_ms, utc};
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SerialNumber};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SerialNumber};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::authority::{Authority, Issued, days_after, hex, reason, subject, write};
+use super::authority::{Authority, Issued, days_after, hex, new_key, reason, subject, write};
 use super::{CertsError, Directory, Names, say};
 
 /// Where the files of clients are, below the authority's directory.
@@ -193,7 +193,7 @@ fn make(authority: &Authority, names: &[String], days: i64) -> Result<(), CertsE
         let serial = serial_number()?;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         let until = authority.until.min(params.not_after.into());
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let pem = authority.sign(params, &key)?;
         // Noted first: a certificate that nobody knows of could not be revoked.
         authority.note(&[Issued { serial: serial.into(), until, name: name.clone() }])?;

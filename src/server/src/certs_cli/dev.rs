@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
-use super::authority::{Authority, subject, write};
+use super::authority::{Authority, new_key, subject, write};
 use super::{CertsError, say};
 
 /// The certificates are valid for so many days.
@@ -47,7 +47,7 @@ pub(super) fn run(args: &DevArgs) -> Result<(), CertsError> {
     }
     let authority = Authority::create(out, "Isthmus development authority", VALID_DAYS)?;
     for (name, params) in FILES.into_iter().zip(certificates) {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let pem = authority.sign(params, &key)?;
         write(&out.join(format!("{name}.key")), &key.serialize_pem(), 0o600)?;
         write(&out.join(format!("{name}.pem")), &pem, 0o644)?;

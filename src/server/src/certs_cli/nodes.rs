@@ -6,10 +6,10 @@ use std::os::unix::fs::DirBuilderExt;
 
 use clap::Args;
 use isthmus_cli::units::days_in;
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use rustls::pki_types::DnsName;
 
-use super::authority::{Authority, subject, write};
+use super::authority::{Authority, new_key, subject, write};
 use super::{CertsError, Directory, say};
 
 /// The directory of these certificates, below that of the CA.
@@ -55,7 +55,7 @@ pub(super) fn run(args: &NodeArgs) -> Result<(), CertsError> {
         // A node both accepts connections from its peers and opens them.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let pem = authority.sign(params, &key)?;
         write(&file(host, "key"), &key.serialize_pem(), 0o600)?;
         write(&file(host, "pem"), &pem, 0o644)?;
