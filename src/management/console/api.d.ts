@@ -3,23 +3,23 @@
 export as namespace Api
 
 export type AccessKind =
-  | (
-      | 'configure_queue'
-      | 'write_queue'
-      | 'read_queue'
-      | 'configure_exchange'
-      | 'write_exchange'
-      | 'read_exchange'
-      | 'write_mqtt_topic'
-      | 'change_bridge'
-      | 'change_upstream'
-      | 'change_upstream_set'
-      | 'define_upstream_set'
-      | 'sms'
-      | 'push'
-      | 'captured_messages'
-    )
+  | 'configure_queue'
+  | 'write_queue'
+  | 'read_queue'
+  | 'configure_exchange'
+  | 'write_exchange'
+  | 'read_exchange'
+  | 'write_mqtt_topic'
+  | 'change_bridge'
+  | 'change_upstream'
+  | 'change_upstream_set'
+  | 'define_upstream_set'
+  | 'sms'
+  | 'push'
+  | 'captured_messages'
+  /** Write permission, and the topic permission that applies to SQS sends. */
   | 'send_to_queue'
+  /** What policies, bridges and queries require besides the tag. */
   | 'manage_vhost'
 /** `return` sends dead letters back to the queues, bridges or subscriptions that they came from. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
@@ -31,33 +31,78 @@ export type BlockedBy = 'certificate' | 'client_id' | 'user' | 'address'
 export type BodyFormat = 'gzip' | 'cbor' | 'message_pack' | 'kpl'
 export type BridgeSourceType = 'stream'
 export type BridgeState =
+  /** Connecting. */
   | 'starting'
+  /** Moving messages. */
   | 'running'
+  /** No messages are waiting. */
   | 'idle'
+  /** The other side limits the request rate. */
   | 'throttled'
+  /** Messages are in flight, and none is confirmed. */
   | 'stalled'
+  /** The destination has an alarm. */
   | 'blocked'
+  /** A temporary failure. */
   | 'retrying'
+  /** A failure that an operator must fix. */
   | 'refused'
+  /** The destination routes a message to no queue. */
   | 'unroutable'
+  /** A destination queue is full. */
   | 'full'
+  /** Stopped until it is resumed. */
   | 'paused'
+  /** Moving the backlog, before it pauses. */
   | 'draining'
+  /** Paused after a drain. */
   | 'drained'
-export type BridgeType = 'static' | 'dynamic'
+export type BridgeType =
+  /** Defined in the configuration file. */
+  | 'static'
+  /** Defined by a parameter. */
+  | 'dynamic'
 export type PayloadEncoding = 'string' | 'base64'
 export type LossyKind =
-  | ('binary' | 'timestamp' | 'decimal' | 'float' | 'not_finite' | 'duplicate' | 'milliseconds')
+  | 'binary'
+  | 'timestamp'
+  | 'decimal'
+  | 'float'
+  | 'not_finite'
+  | 'duplicate'
+  | 'milliseconds'
+  /** A double that the JSON parser rounds. */
   | 'double'
+  /** Its width is unknown. */
   | 'integer'
+  /** 2^63 or more. */
   | 'unsigned'
+  /** An ID that is not text. */
   | 'id'
 export type ConsumerActivity = 'up' | 'single_active' | 'waiting'
-export type ConversionAction = 'pause' | 'convert' | 'review'
+export type ConversionAction =
+  /** It is converted, and waits until an operator resumes it. */
+  | 'pause'
+  /** It is converted, or another object is created for it, so that it keeps working. */
+  | 'convert'
+  /** It is imported as it is, but has another effect now. */
+  | 'review'
 export type DataStreamConsumerKind = 'connected' | 'delivery_stream' | 'fan_out' | 'polling' | 'stored_offset'
 export type DeliveryLimit = 'unlimited' | number
 /** What a delivery stream is doing. */
-export type DeliveryState = 'idle' | 'buffering' | 'delivering' | 'retrying' | 'failed' | 'paused'
+export type DeliveryState =
+  /** Everything is delivered. */
+  | 'idle'
+  /** Records wait for the buffer's size or interval. */
+  | 'buffering'
+  /** Records are being sent. */
+  | 'delivering'
+  /** The destination has failed, and is tried again. */
+  | 'retrying'
+  /** Nothing can be sent until somebody fixes a permission, a setting or the source. */
+  | 'failed'
+  /** It waits for an operator, because of its `pause_reason` or a restore from a backup. */
+  | 'paused'
 /**
  * An import creates what is `missing`, and updates what is `changed`. It leaves alone an object with
  * a `conflict`, which cannot be changed, and an `extra` one, which only the broker has.
@@ -67,15 +112,42 @@ export type EncryptionState = 'plain' | 'encrypting' | 'encrypted' | 're-encrypt
 /** How the data of a record is encoded. */
 export type RecordEncoding = 'string' | 'base64'
 /** What a link is doing, from the least to the most serious. */
-export type LinkState = 'running' | 'starting' | 'paused' | 'blocked' | 'full' | 'retrying' | 'refused'
+export type LinkState =
+  /** Connected to its upstream. */
+  | 'running'
+  /** Connecting for the first time. */
+  | 'starting'
+  /** Waiting for an operator, after an import or a restore. */
+  | 'paused'
+  /** This broker has a memory or disk alarm. */
+  | 'blocked'
+  /** A local queue is full. */
+  | 'full'
+  /** A temporary failure. */
+  | 'retrying'
+  /** A failure that an operator must fix. */
+  | 'refused'
 /** What a link federates. */
-export type LinkKind = 'exchange' | 'queue'
+export type LinkKind =
+  /** An exchange: the link gets copies of what is bound here. */
+  | 'exchange'
+  /** A queue: the link takes messages while receivers wait here. */
+  | 'queue'
 /** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
 export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
 export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
 export type FlowNodeKind =
-  | ('producer' | 'exchange' | 'topic' | 'queue' | 'consumer' | 'subscription' | 'bridge' | 'delivery_stream')
+  | 'producer'
+  | 'exchange'
+  | 'topic'
+  | 'queue'
+  | 'consumer'
+  | 'subscription'
+  | 'bridge'
+  | 'delivery_stream'
+  /** Subscribers that are not connected. */
   | 'offline'
+  /** The omitted nodes of a column. */
   | 'more'
 /** Where messages are forwarded to. Only topics have `both`. */
 export type FollowDirection = 'none' | 'here' | 'old' | 'both'
@@ -86,7 +158,7 @@ export type HealthCheck = {
   /** `ok`, or `failed` with the HTTP status 503. */
   status: string
 } & (
-  | {}
+  | Record<string, unknown>
   | {
       alarms: NodeAlarm[]
     }
@@ -118,7 +190,22 @@ export type HealthCheck = {
 )
 /** Why something was left out. */
 export type LeftOutCode =
-  'unsupported' | 'exists' | 'reserved' | 'not_found' | 'invalid' | 'forbidden' | 'limit' | 'not_yet'
+  /** Isthmus does not support it. */
+  | 'unsupported'
+  /** It exists with other properties, and stays as it is. */
+  | 'exists'
+  /** Only the broker creates objects with this name. */
+  | 'reserved'
+  /** It belongs to something that does not exist. */
+  | 'not_found'
+  /** A field is missing or has a wrong value. */
+  | 'invalid'
+  /** The importing user lacks a permission. */
+  | 'forbidden'
+  /** A limit is reached. */
+  | 'limit'
+  /** Other nodes of the cluster run an older release. */
+  | 'not_yet'
 export type JobState = 'running' | 'stopping' | 'stopped' | 'done' | 'failed'
 export type KeyRingState = 'missing' | 'locked' | 'open'
 /** `rss` is the resident memory; `erlang` and `allocated` are 0. */
@@ -136,26 +223,49 @@ export type MoveDirection = 'forward' | 'back'
 /** What a move transfers. */
 export type MoveKind = 'queue' | 'stream' | 'topic' | 'subscriptions' | 'scheduled'
 export type MoveState = 'moving' | 'forwarding' | 'prepared' | 'paused' | 'failing' | 'rolling back' | 'rolled back'
-export type OldClientRole = ('consumer' | 'producer') | 'publisher'
+export type OldClientRole =
+  | 'consumer'
+  | 'producer'
+  /** A producer whose destination the old broker does not report. */
+  | 'publisher'
 export type NodeClusterRole = 'leader' | 'standby' | 'replica' | 'joining'
 export type PermissionRule = 'none' | 'permission' | 'topic_permission'
 /** How SQL is evaluated. */
-export type QuerySemantics = 'flink'
+export type QuerySemantics =
+  /** Flink's result, or an error. */
+  'flink'
 /** A list, or one string separated by commas. */
 export type TagList = string[] | string
 export type QueryConnector = 'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'
 /** Where a query without a committed position starts reading. */
 export type QueryStart =
-  | ('earliest' | 'latest')
+  | 'earliest'
+  | 'latest'
+  /** In Unix milliseconds. */
   | {
       timestamp: number
     }
-export type QueryState = 'waiting' | 'running' | 'paused' | 'failed' | 'finished'
+export type QueryState =
+  /** It has no worker yet, or is starting. */
+  | 'waiting'
+  /** A worker runs it. */
+  | 'running'
+  /** It is paused, has no owner, or was restored from a backup. */
+  | 'paused'
+  /** It has failed and made no progress since. It is being retried. */
+  | 'failed'
+  /** It has read its bounded inputs. */
+  | 'finished'
 /** Only a finished rehearsal has `go`. */
 export type RehearsalVerdict = 'go' | 'no-go' | 'not observed'
 export type RehearsalState = 'starting' | 'observing' | 'finished' | 'failed'
 /** How well a text matches, best first. */
-export type SearchRank = ('exact' | 'prefix' | 'substring') | 'related'
+export type SearchRank =
+  | 'exact'
+  | 'prefix'
+  | 'substring'
+  /** Not by its own name, but for example by its user or address. */
+  | 'related'
 export type SearchKind =
   | 'queue'
   | 'data_stream'
@@ -177,6 +287,7 @@ export type ShovelRemaining = 'unlimited' | number
 export type TraceEnd = 'count' | 'time' | 'stopped' | 'not_leader' | 'not_allowed'
 /** One line of a trace, which is sent as `application/x-ndjson`. */
 export type TraceLine =
+  /** The message rate is too high. */
   | {
       event: 'left_out'
       messages: number
@@ -228,10 +339,18 @@ export interface AccessResult {
   reason: string | null
 }
 export interface ActOnMessages {
-  /** Selects all messages, unless another selection is given. */
+  /**
+   * Selects all messages, unless another selection is given.
+   *
+   * @default false
+   */
   all?: boolean
   do: MessageAction
-  /** Only report what would happen. */
+  /**
+   * Only report what would happen.
+   *
+   * @default false
+   */
   dry_run?: boolean
   /** Selects messages by JMS selector. */
   selector?: string | null
@@ -799,29 +918,65 @@ export interface CreateAccessKey {
   user?: string | null
 }
 export interface CreateBackup {
-  /** Copy the node's data even if it is cut off from its cluster, or behind. */
+  /**
+   * Copy the node's data even if it is cut off from its cluster, or behind.
+   *
+   * @default false
+   */
   allow_stale?: boolean
   /** A new or empty directory on the node. */
   directory: string
-  /** Do not test the master key. */
+  /**
+   * Do not test the master key.
+   *
+   * @default false
+   */
   skip_key_check?: boolean
 }
 export interface CreateBinding {
-  /** Optional arguments, such as x-match. */
+  /**
+   * Optional arguments, such as x-match.
+   *
+   * @default {}
+   */
   arguments?: Record<string, unknown>
-  /** The routing key or pattern. */
+  /**
+   * The routing key or pattern.
+   *
+   * @default ""
+   */
   routing_key?: string
 }
 export interface CreateDataStream {
-  /** The maximum record size: 1024 to 10240 KiB. */
+  /**
+   * The maximum record size: 1024 to 10240 KiB.
+   *
+   * @default null
+   */
   max_record_kib?: number | null
-  /** The capacity mode: PROVISIONED or ON_DEMAND. */
+  /**
+   * The capacity mode: PROVISIONED or ON_DEMAND.
+   *
+   * @default null
+   */
   mode?: string | null
-  /** How long records are kept: 24 to 8760 hours. */
+  /**
+   * How long records are kept: 24 to 8760 hours.
+   *
+   * @default null
+   */
   retention_hours?: number | null
-  /** The number of shards; 1 by default, and not given with ON_DEMAND. */
+  /**
+   * The number of shards; 1 by default, and not given with ON_DEMAND.
+   *
+   * @default null
+   */
   shards?: number | null
-  /** Tags to set; null removes one. */
+  /**
+   * Tags to set; null removes one.
+   *
+   * @default {}
+   */
   tags?: Record<string, string | null>
 }
 /** The input of Firehose's CreateDeliveryStream, with any of its members. */
@@ -834,7 +989,11 @@ export interface CreateDeliveryStream {
   source?: string | null
 }
 export interface CreateSuperStream {
-  /** The arguments of each partition, with or without the prefix x-. */
+  /**
+   * The arguments of each partition, with or without the prefix x-.
+   *
+   * @default {}
+   */
   arguments?: Record<string, unknown>
   /**
    * Instead of partitions: keys, separated by commas or as a list; each gets a partition
@@ -983,17 +1142,29 @@ export interface DatabaseStatus {
   lost_redrive_from: number | null
   /** The beginning of a replay that a rollback has undone. A replay from there clears it. */
   lost_replay_from: number | null
-  /** The most records that rollbacks have lost and that were not reloaded. */
+  /**
+   * The most records that rollbacks have lost and that were not reloaded.
+   *
+   * @default 0
+   */
   missing_records: number
   /** When the broker last found no positions in the offsets table. A replay clears it. */
   positions_missing_at: number | null
   /** When it last found older positions after a change of the destination. A replay clears it. */
   positions_outdated_at: number | null
-  /** The records that were reloaded then. */
+  /**
+   * The records that were reloaded then.
+   *
+   * @default 0
+   */
   reloaded_records: number
   /** When it last found a new table with the old positions. A replay clears it. */
   table_replaced_at: number | null
-  /** Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows. */
+  /**
+   * Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows.
+   *
+   * @default false
+   */
   upserts: boolean
 }
 /** Where a delivered message was last dead-lettered, and why. */
@@ -1002,33 +1173,69 @@ export interface DeadLetterOrigin {
   reason: string
 }
 export interface DeclareExchange {
-  /** Optional arguments, such as alternate-exchange. */
+  /**
+   * Optional arguments, such as alternate-exchange.
+   *
+   * @default {}
+   */
   arguments?: Record<string, unknown>
-  /** Delete it when its last binding is removed. */
+  /**
+   * Delete it when its last binding is removed.
+   *
+   * @default false
+   */
   auto_delete?: boolean
   /**
    * It survives a restart. If omitted, an existing exchange stays as it is, and a new one is
    * not durable.
+   *
+   * @default null
    */
   durable?: boolean | null
-  /** It accepts messages from other exchanges only. */
+  /**
+   * It accepts messages from other exchanges only.
+   *
+   * @default false
+   */
   internal?: boolean
-  /** direct, fanout, topic, headers, or another type that /overview lists. */
+  /**
+   * direct, fanout, topic, headers, or another type that /overview lists.
+   *
+   * @default "direct"
+   */
   type?: string
 }
 export interface DeclareQueue {
-  /** Optional arguments, such as x-max-length. */
+  /**
+   * Optional arguments, such as x-max-length.
+   *
+   * @default {}
+   */
   arguments?: Record<string, unknown>
-  /** SQS attributes, such as VisibilityTimeout. */
+  /**
+   * SQS attributes, such as VisibilityTimeout.
+   *
+   * @default {}
+   */
   attributes?: Record<string, unknown>
-  /** Delete it when its last consumer leaves. */
+  /**
+   * Delete it when its last consumer leaves.
+   *
+   * @default false
+   */
   auto_delete?: boolean
   /**
    * It survives a restart. If omitted, an existing queue stays as it is, a new classic queue
    * without SQS settings is not durable, and any other queue is.
+   *
+   * @default null
    */
   durable?: boolean | null
-  /** SQS tags. */
+  /**
+   * SQS tags.
+   *
+   * @default {}
+   */
   tags?: Record<string, unknown>
 }
 /** Definitions in RabbitMQ's format. */
@@ -1069,7 +1276,11 @@ export interface DeleteUsers {
  * `delivered + error_records + dropped + lost + skipped`, plus the lag.
  */
 export interface DeliveryCounts {
-  /** Records that deaggregation has added. */
+  /**
+   * Records that deaggregation has added.
+   *
+   * @default 0
+   */
   deaggregated: number
   /** Records delivered. */
   delivered: number
@@ -1085,19 +1296,43 @@ export interface DeliveryCounts {
   failed_attempts: number
   /** Records that retention removed before they were delivered, and `unrecoverable` ones. */
   lost: number
-  /** Error records that were purged from the error queue. */
+  /**
+   * Error records that were purged from the error queue.
+   *
+   * @default 0
+   */
   purged: number
   /** Records that have arrived. */
   received: number
-  /** Records that were sent again from the error queue. */
+  /**
+   * Records that were sent again from the error queue.
+   *
+   * @default 0
+   */
   redriven: number
-  /** Records that PostgreSQL lost after committing them, and that are received again. */
+  /**
+   * Records that PostgreSQL lost after committing them, and that are received again.
+   *
+   * @default 0
+   */
   reloaded: number
-  /** Records that the destination already had, or that a moved offset or a deleted source skipped. */
+  /**
+   * Records that the destination already had, or that a moved offset or a deleted source skipped.
+   *
+   * @default 0
+   */
   skipped: number
-  /** Records of puts that were rejected because the backlog was full. */
+  /**
+   * Records of puts that were rejected because the backlog was full.
+   *
+   * @default 0
+   */
   throttled: number
-  /** Records that PostgreSQL lost after committing them, and that the broker cannot reload. */
+  /**
+   * Records that PostgreSQL lost after committing them, and that the broker cannot reload.
+   *
+   * @default 0
+   */
   unrecoverable: number
 }
 /** A delivery stream at one moment. Times are in Unix milliseconds. */
@@ -1114,7 +1349,11 @@ export interface DeliveryStreamStatus {
   /** The kind of destination, such as `s3`. */
   destination: string
   error_queue: ErrorQueueStatus
-  /** Records that retention removed before their delivery, since losses were last acknowledged. */
+  /**
+   * Records that retention removed before their delivery, since losses were last acknowledged.
+   *
+   * @default 0
+   */
   expired_records: number
   /** Since when every attempt has failed. */
   failing_since: number | null
@@ -1470,7 +1709,11 @@ export interface FindingMute {
   vhost: string | null
 }
 export interface FinishMigration {
-  /** Delete the moves without any check. */
+  /**
+   * Delete the moves without any check.
+   *
+   * @default false
+   */
   force?: boolean
 }
 export interface FinishMigrationResult {
@@ -1621,10 +1864,14 @@ export interface GeneratedPasswords {
 }
 export interface GetMessages {
   /** Whether the messages stay in the queue. */
-  ackmode?: ('ack_requeue_true' | 'reject_requeue_true' | 'ack_requeue_false' | 'reject_requeue_false') | null
+  ackmode?: 'ack_requeue_true' | 'reject_requeue_true' | 'ack_requeue_false' | 'reject_requeue_false' | null
   /** The maximum number of messages. */
   count: number
-  /** `auto` returns UTF-8 bodies as text. */
+  /**
+   * `auto` returns UTF-8 bodies as text.
+   *
+   * @default "auto"
+   */
   encoding?: 'auto' | 'base64'
   /** What `ackmode` was before RabbitMQ 3.7. */
   requeue?: unknown
@@ -1687,6 +1934,8 @@ export interface ImportPreview {
   /**
    * The objects of an earlier release's document that it would convert, or that have another
    * effect now.
+   *
+   * @default []
    */
   conversions: ImportConversion[]
   differences: Difference[]
@@ -1759,14 +2008,29 @@ export interface ImportedDelivery {
   packet_id: number
 }
 export interface ImportedMessage {
-  /** Unix time in seconds. */
+  /**
+   * Unix time in seconds.
+   *
+   * @default null
+   */
   expires_at?: number | null
-  /** Base64; null if it is too large for a request. */
+  /**
+   * Base64; null if it is too large for a request.
+   *
+   * @default null
+   */
   payload?: string | null
-  /** Base64 of the properties as in an MQTT 5.0 PUBLISH, with their length. */
+  /**
+   * Base64 of the properties as in an MQTT 5.0 PUBLISH, with their length.
+   *
+   * @default ""
+   */
   properties?: string
+  /** @default 0 */
   qos?: number
+  /** @default false */
   retain?: boolean
+  /** @default "" */
   topic?: string
 }
 export interface ImportedSession {
@@ -1775,35 +2039,83 @@ export interface ImportedSession {
    * Empty if it is a client's; null to find that out.
    */
   bridge?: string | null
-  /** Identifies its subscriptions and messages. */
+  /**
+   * Identifies its subscriptions and messages.
+   *
+   * @default 0
+   */
   checksum?: number
+  /** @default "" */
   client_id?: string
-  /** Unix time in seconds; null for never. */
+  /**
+   * Unix time in seconds; null for never.
+   *
+   * @default null
+   */
   expires_at?: number | null
+  /** @default [] */
   messages?: ImportedMessage[]
-  /** The position of `messages` in the list of its queued messages, followed by the received ones. */
+  /**
+   * The position of `messages` in the list of its queued messages, followed by the received ones.
+   *
+   * @default 0
+   */
   offset?: number
-  /** The number of its queued messages in all parts. */
+  /**
+   * The number of its queued messages in all parts.
+   *
+   * @default 0
+   */
   queued?: number
-  /** The size of their payloads. */
+  /**
+   * The size of their payloads.
+   *
+   * @default 0
+   */
   queued_bytes?: number
-  /** The packet identifiers of the client's QoS 2 publishes whose PUBREL is due. */
+  /**
+   * The packet identifiers of the client's QoS 2 publishes whose PUBREL is due.
+   *
+   * @default []
+   */
   received?: number[]
-  /** Those of QoS 2 deliveries whose PUBCOMP is due. */
+  /**
+   * Those of QoS 2 deliveries whose PUBCOMP is due.
+   *
+   * @default []
+   */
   released?: number[]
-  /** Delete an earlier import first, unless its client has connected since. */
+  /**
+   * Delete an earlier import first, unless its client has connected since.
+   *
+   * @default false
+   */
   replace?: boolean
-  /** QoS 2 deliveries whose PUBREC is due. */
+  /**
+   * QoS 2 deliveries whose PUBREC is due.
+   *
+   * @default []
+   */
   sent?: ImportedDelivery[]
+  /** @default [] */
   subscriptions?: ImportedSubscription[]
-  /** The user name that its client sends; empty if it is anonymous, and null if that is unknown. */
+  /**
+   * The user name that its client sends; empty if it is anonymous, and null if that is unknown.
+   *
+   * @default null
+   */
   user?: string | null
 }
 export interface ImportedSubscription {
+  /** @default "" */
   filter?: string
+  /** @default null */
   id?: number | null
+  /** @default false */
   no_local?: boolean
+  /** @default 0 */
   qos?: number
+  /** @default false */
   retain_as_published?: boolean
 }
 export interface JmsSubscription {
@@ -2104,7 +2416,11 @@ export interface MigrationStatus {
   state: MigrationState
 }
 export interface MoveActionOptions {
-  /** Skip the checks of the action. */
+  /**
+   * Skip the checks of the action.
+   *
+   * @default false
+   */
   force?: boolean
 }
 /** A number of messages, and the sum of their checksums. */
@@ -2216,23 +2532,51 @@ export interface MqttWill {
 }
 /** One part of an import. Repeating it changes nothing, unless it has `replace`. */
 export interface MqttImport {
+  /** @default [] */
   retained?: ImportedMessage[]
+  /** @default [] */
   sessions?: ImportedSession[]
 }
 export interface MqttImportResult {
-  /** Sessions and messages that have expired. */
+  /**
+   * Sessions and messages that have expired.
+   *
+   * @default 0
+   */
   expired: number
-  /** Queued and in-flight messages. */
+  /**
+   * Queued and in-flight messages.
+   *
+   * @default 0
+   */
   messages: number
-  /** What was not imported, and why. */
+  /**
+   * What was not imported, and why.
+   *
+   * @default []
+   */
   problems: string[]
+  /** @default 0 */
   retained: number
-  /** Sessions that were created. */
+  /**
+   * Sessions that were created.
+   *
+   * @default 0
+   */
   sessions: number
-  /** The sessions with messages that have expired or were left out on purpose. */
+  /**
+   * The sessions with messages that have expired or were left out on purpose.
+   *
+   * @default []
+   */
   skipped: string[]
+  /** @default 0 */
   subscriptions: number
-  /** Sessions and retained messages that were already here, or have been changed here. */
+  /**
+   * Sessions and retained messages that were already here, or have been changed here.
+   *
+   * @default 0
+   */
   unchanged: number
 }
 export interface MqttShareGroup {
@@ -2351,7 +2695,11 @@ export interface OidcCallback {
   state: string
 }
 export interface OidcLogin {
-  /** Whether the provider must ask for credentials again. */
+  /**
+   * Whether the provider must ask for credentials again.
+   *
+   * @default false
+   */
   reauthenticate?: boolean
   /** The console's URL, as registered at the provider. */
   redirect_uri: string
@@ -2371,6 +2719,7 @@ export interface OidcSession {
 export interface OldSubscription {
   client_id: string
   name: string
+  /** @default false */
   no_local?: boolean
   /** Empty for none. It has no default: attaching with another selector discards the backlog. */
   selector: string
@@ -2527,8 +2876,13 @@ export interface ProtocolStats {
 export interface PublishMessage {
   /** The body. */
   payload: string
+  /** @default "string" */
   payload_encoding?: 'string' | 'base64'
-  /** AMQP 0-9-1 properties, such as `content_type`, `delivery_mode` and `headers`. */
+  /**
+   * AMQP 0-9-1 properties, such as `content_type`, `delivery_mode` and `headers`.
+   *
+   * @default {}
+   */
   properties?: Record<string, unknown>
   routing_key: string
 }
@@ -2540,6 +2894,8 @@ export interface PublishToTopic {
   /**
    * Message attributes: strings, numbers, lists, or objects with DataType and StringValue or
    * BinaryValue.
+   *
+   * @default {}
    */
   attributes?: Record<string, unknown>
   /** For FIFO topics; optional with content-based deduplication. */
@@ -2547,7 +2903,11 @@ export interface PublishToTopic {
   /** The message group; required for FIFO topics. */
   group_id?: string | null
   message: string
-  /** Other bodies by protocol or push platform, such as sqs, email or GCM. */
+  /**
+   * Other bodies by protocol or push platform, such as sqs, email or GCM.
+   *
+   * @default {}
+   */
   protocol_messages?: Record<string, string>
   /** Up to 100 characters. */
   subject?: string | null
@@ -2559,7 +2919,11 @@ export interface PutFirehoseRecord {
 export interface PutIamRole {
   /** In seconds. */
   max_session_duration?: number | null
-  /** Policy documents by name. */
+  /**
+   * Policy documents by name.
+   *
+   * @default {}
+   */
   policies?: Record<string, unknown>
   tags?: Record<string, string>
   /** Who may assume the role. */
@@ -2568,7 +2932,11 @@ export interface PutIamRole {
   user?: string | null
 }
 export interface PutIamUser {
-  /** Policy documents by name. */
+  /**
+   * Policy documents by name.
+   *
+   * @default {}
+   */
   policies?: Record<string, unknown>
   /** For `aws:PrincipalTag`. */
   tags?: Record<string, string>
@@ -2596,14 +2964,22 @@ export interface PutPolicy {
   definition: Record<string, unknown>
   /** A regular expression for the names that it applies to. */
   pattern: string
-  /** Of several matching policies, the one with the highest priority applies. */
+  /**
+   * Of several matching policies, the one with the highest priority applies.
+   *
+   * @default 0
+   */
   priority?: number
 }
 /** Creates or replaces a query. Omitted settings of an existing query are kept. */
 export interface PutQuery {
   /** Allow the change to discard unread messages and unwritten results. */
   discard_backlog?: boolean
-  /** Allow the change to discard open windows and joins, or the position in a source. */
+  /**
+   * Allow the change to discard open windows and joins, or the position in a source.
+   *
+   * @default false
+   */
   discard_state?: boolean
   /** By default `sql.memory_limit`. */
   memory_limit_bytes?: number | null
@@ -2621,13 +2997,29 @@ export interface PutTableSchema {
   Columns?: GlueColumn[] | null
 }
 export interface PutTopic {
-  /** SNS topic attributes, such as DisplayName, FifoTopic and Policy. */
+  /**
+   * SNS topic attributes, such as DisplayName, FifoTopic and Policy.
+   *
+   * @default {}
+   */
   attributes?: Record<string, unknown>
-  /** Fail if the topic already exists. */
+  /**
+   * Fail if the topic already exists.
+   *
+   * @default false
+   */
   create_only?: boolean
-  /** The region in the ARN of a new topic. */
+  /**
+   * The region in the ARN of a new topic.
+   *
+   * @default null
+   */
   region?: string | null
-  /** Tags to set; null removes one. */
+  /**
+   * Tags to set; null removes one.
+   *
+   * @default {}
+   */
   tags?: Record<string, string | null>
 }
 /** RabbitMQ's fields, and `loopback_only`. */
@@ -2970,7 +3362,11 @@ export interface ReceiveSqsMessages {
   count?: number | null
   /** In seconds; by default the queue's. */
   visibility_timeout?: number | null
-  /** How long to wait for a message. */
+  /**
+   * How long to wait for a message.
+   *
+   * @default 0
+   */
   wait_seconds?: number
 }
 /** The recent rejections of one client for one reason. */
@@ -3112,11 +3508,19 @@ export interface RetainedTopicDetails {
   vhost: string
 }
 export interface RotateEncryptionKey {
-  /** A node's name or number; all nodes by default. */
+  /**
+   * A node's name or number; all nodes by default.
+   *
+   * @default null
+   */
   node?: string | number | null
 }
 export interface RotateKeyRing {
-  /** Replace a key ring that cannot be decrypted; this revokes all access keys. */
+  /**
+   * Replace a key ring that cannot be decrypted; this revokes all access keys.
+   *
+   * @default false
+   */
   discard?: boolean
 }
 export interface RouteExplanation {
@@ -3196,7 +3600,11 @@ export interface SearchResults {
   groups: SearchGroup[]
 }
 export interface SendSqsMessage {
-  /** Message attributes: strings, numbers, or objects with type and value. */
+  /**
+   * Message attributes: strings, numbers, or objects with type and value.
+   *
+   * @default {}
+   */
   attributes?: Record<string, unknown>
   body: string
   /** For FIFO queues. */
@@ -3359,28 +3767,60 @@ export interface SqsSettings {
   /**
    * SQS attributes such as VisibilityTimeout; null resets one. Redrive policies take a queue's
    * name in place of its ARN.
+   *
+   * @default {}
    */
   attributes?: Record<string, unknown>
-  /** Tags to set; null removes one. */
+  /**
+   * Tags to set; null removes one.
+   *
+   * @default {}
+   */
   tags?: Record<string, string | null>
 }
 export interface StartMigration {
-  /** The URI of RabbitMQ or ActiveMQ without a virtual host, or those of a failover pair. */
+  /**
+   * The URI of RabbitMQ or ActiveMQ without a virtual host, or those of a failover pair.
+   *
+   * @default []
+   */
   from?: string[]
   /**
    * How long a queue must be without consumers at a broker before its messages leave that
    * broker; by default 30.
+   *
+   * @default null
    */
   hold_seconds?: number | null
-  /** The URI of its management API or Jolokia. */
+  /**
+   * The URI of its management API or Jolokia.
+   *
+   * @default ""
+   */
   management?: string
-  /** By default the same password. */
+  /**
+   * By default the same password.
+   *
+   * @default null
+   */
   management_password?: string | null
-  /** More keys for the bridges. */
+  /**
+   * More keys for the bridges.
+   *
+   * @default {}
+   */
   options?: Record<string, unknown>
-  /** For URIs with a user and no password. */
+  /**
+   * For URIs with a user and no password.
+   *
+   * @default null
+   */
   password?: string | null
-  /** The virtual host that ActiveMQ moves to; by default `/`. */
+  /**
+   * The virtual host that ActiveMQ moves to; by default `/`.
+   *
+   * @default null
+   */
   vhost?: string | null
 }
 export interface StartMoveResult {
@@ -3397,21 +3837,53 @@ export interface StartMoveResult {
   warning: string | null
 }
 export interface StartMoves {
-  /** Move everything that the old broker has. */
+  /**
+   * Move everything that the old broker has.
+   *
+   * @default false
+   */
   all?: boolean
-  /** The old broker's URI, or those of a failover pair. */
+  /**
+   * The old broker's URI, or those of a failover pair.
+   *
+   * @default []
+   */
   from?: string[]
-  /** The URI of its management API or Jolokia. */
+  /**
+   * The URI of its management API or Jolokia.
+   *
+   * @default null
+   */
   management?: string | null
-  /** By default the same password. */
+  /**
+   * By default the same password.
+   *
+   * @default null
+   */
   management_password?: string | null
-  /** Queues, MQTT topic filters, `topic://NAME`, `client://CLIENT_ID` or `scheduler://`. */
+  /**
+   * Queues, MQTT topic filters, `topic://NAME`, `client://CLIENT_ID` or `scheduler://`.
+   *
+   * @default []
+   */
   names?: string[]
-  /** More keys for the bridges. */
+  /**
+   * More keys for the bridges.
+   *
+   * @default {}
+   */
   options?: Record<string, unknown>
-  /** The user that durable subscribers log in as. */
+  /**
+   * The user that durable subscribers log in as.
+   *
+   * @default null
+   */
   owner?: string | null
-  /** For URIs with a user and no password. */
+  /**
+   * For URIs with a user and no password.
+   *
+   * @default null
+   */
   password?: string | null
   /** Move nothing yet, and forward to the old broker until each move is resumed. */
   prepare?: boolean
@@ -3419,7 +3891,11 @@ export interface StartMoves {
   stream_consumers?: string[]
   /** The port of RabbitMQ's stream protocol; by default the one that its management API reports. */
   stream_port?: number | null
-  /** Durable subscriptions, if there is no management API. */
+  /**
+   * Durable subscriptions, if there is no management API.
+   *
+   * @default []
+   */
   subscriptions?: OldSubscription[]
   /** Instead of `from`: the URL of the SQS queue that the one queue in `names` moves to. */
   to?: string | null
@@ -3431,7 +3907,11 @@ export interface StartRehearsal {
   management?: string | null
   /** By default the same password. */
   management_password?: string | null
-  /** Queues or MQTT topic filters; all by default. */
+  /**
+   * Queues or MQTT topic filters; all by default.
+   *
+   * @default []
+   */
   names?: string[]
   /** For URIs with a user and no password. */
   password?: string | null
@@ -3574,7 +4054,11 @@ export interface StreamTracking {
   writers: Record<string, number>
 }
 export interface SubscribeToTopic {
-  /** SNS subscription attributes, such as FilterPolicy. */
+  /**
+   * SNS subscription attributes, such as FilterPolicy.
+   *
+   * @default {}
+   */
   attributes?: Record<string, unknown>
   /** An ARN, URL, email address or phone number. */
   endpoint: string
@@ -3608,21 +4092,37 @@ export interface TestBridge {
 }
 /** A message that is compared with filter policies, and not published. */
 export interface TestFilterPolicies {
+  /** @default {} */
   attributes?: Record<string, unknown>
+  /** @default "" */
   body?: string
-  /** A filter policy to test instead of the stored ones: an object or its text. */
+  /**
+   * A filter policy to test instead of the stored ones: an object or its text.
+   *
+   * @default null
+   */
   policy?: unknown
-  /** What `policy` is applied to: MessageAttributes or MessageBody. */
+  /**
+   * What `policy` is applied to: MessageAttributes or MessageBody.
+   *
+   * @default null
+   */
   scope?: string | null
 }
 export interface TestRoute {
-  /** The body as text, for filters on it. */
+  /**
+   * The body as text, for filters on it.
+   *
+   * @default ""
+   */
   payload?: string
   properties?: TestRouteProperties
+  /** @default "" */
   routing_key?: string
 }
 /** Properties and headers, for headers exchanges and selectors. */
 export interface TestRouteProperties {
+  /** @default {} */
   headers?: Record<string, unknown>
   [k: string]: unknown
 }
@@ -3773,15 +4273,35 @@ export interface UpdateAccessKey {
 }
 /** Absent fields keep their values. */
 export interface UpdateDataStream {
-  /** The maximum record size: 1024 to 10240 KiB. */
+  /**
+   * The maximum record size: 1024 to 10240 KiB.
+   *
+   * @default null
+   */
   max_record_kib?: number | null
-  /** The capacity mode: PROVISIONED or ON_DEMAND. */
+  /**
+   * The capacity mode: PROVISIONED or ON_DEMAND.
+   *
+   * @default null
+   */
   mode?: string | null
-  /** The resource policy, as an object or its text; an empty string removes it. */
+  /**
+   * The resource policy, as an object or its text; an empty string removes it.
+   *
+   * @default null
+   */
   policy?: unknown
-  /** How long records are kept: 24 to 8760 hours. */
+  /**
+   * How long records are kept: 24 to 8760 hours.
+   *
+   * @default null
+   */
   retention_hours?: number | null
-  /** Tags to set; null removes one. */
+  /**
+   * Tags to set; null removes one.
+   *
+   * @default {}
+   */
   tags?: Record<string, string | null>
 }
 /** The input of Firehose's UpdateDestination; the version and DestinationId are optional. */

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
+use cargo_metadata::MetadataCommand;
 use tempfile::TempDir;
 
 /// A running broker. Dropping it kills the process if this value started it.
@@ -26,32 +27,6 @@ struct Own {
     _data: TempDir,
 }
 
-/// Certificates for a test, made by `isthmus`.
-#[derive(Debug)]
-pub struct Certificates(TempDir);
-
-impl Certificates {
-    /// Makes a certificate authority, a certificate for localhost and one for a client.
-    ///
-    /// # Panics
-    /// If that fails.
-    pub fn make() -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let made = Command::new(binary())
-            .args(["certs", "dev", "--out"])
-            .arg(folder.path().join("dev"))
-            .stdout(Stdio::null())
-            .status();
-        assert!(made.expect("the broker can be run").success(), "no certificates were made");
-        Self(folder)
-    }
-
-    /// The path of one of the files.
-    pub fn path(&self, file: &str) -> PathBuf {
-        self.0.path().join("dev").join(file)
-    }
-}
-
 impl Broker {
     /// Starts a broker with an empty data directory, or uses the one in `ISTHMUS_TEST_AMQP`.
     ///
@@ -62,23 +37,6 @@ impl Broker {
             return Self { address, own: None };
         }
         Self::start_own("amqp", &[("listeners.amqp", "127.0.0.1:0".into())])
-    }
-
-    /// Starts a broker that accepts only TLS. `client_auth` is the setting of that name: whether
-    /// clients need a certificate.
-    ///
-    /// # Panics
-    /// If the broker ends before it is ready.
-    pub fn start_with_tls(certificates: &Certificates, client_auth: &str) -> Self {
-        let settings = [
-            ("listeners.amqp", "off".into()),
-            ("listeners.amqps", "127.0.0.1:0".into()),
-            ("tls.certificate", certificates.path("server.pem").into_os_string()),
-            ("tls.key", certificates.path("server.key").into_os_string()),
-            ("tls.client_auth", client_auth.into()),
-            ("tls.client_ca", certificates.path("ca.pem").into_os_string()),
-        ];
-        Self::start_own("amqps", &settings)
     }
 
     /// Starts a broker with an MQTT listener.
@@ -135,12 +93,6 @@ impl Broker {
     pub fn uri(&self) -> String {
         format!("amqp://guest:guest@{}/%2f", self.address)
     }
-
-    /// The same over TLS, with the host name in the certificate.
-    pub fn tls_uri(&self) -> String {
-        let port = self.address.rsplit(':').next().unwrap_or_default();
-        format!("amqps://guest:guest@localhost:{port}/%2f")
-    }
 }
 
 impl Drop for Broker {
@@ -170,8 +122,6 @@ fn binary() -> PathBuf {
         .status()
         .expect("cargo can be run");
     assert!(built.success(), "the broker does not build");
-    // The test program is in <target>/debug/deps.
-    let this = env::current_exe().expect("this test has a path");
-    let target = this.ancestors().nth(3).expect("the test program is in <target>/debug/deps");
-    target.join("debug").join("isthmus")
+    let workspace = MetadataCommand::new().no_deps().exec().expect("cargo describes the workspace");
+    workspace.target_directory.join("debug/isthmus").into()
 }
