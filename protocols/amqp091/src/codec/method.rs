@@ -4,9 +4,13 @@
 //! aborts the process on deep ones. So it never sees one: a method's table is cut out first
 //! and read by [`super::table`].
 
-use amq_protocol::protocol::{AMQPClass, gen_class, parse_class};
+use amq_protocol::protocol::{
+    AMQPClass, basic, channel, connection, gen_class, parse_class, queue,
+};
 use isthmus_model::Table;
 
+use super::arguments::Argument::{Bits, Long, Name, Short};
+use super::arguments::{Argument, write_on};
 use super::frame;
 use super::reader::{Malformed, Reader};
 use super::table;
@@ -141,8 +145,73 @@ pub fn prefetch_size(payload: &[u8]) -> Result<u32, Malformed> {
 
 /// Appends a method frame.
 pub fn write(out: &mut Vec<u8>, channel: u16, class: &AMQPClass) {
+    if let Some(arguments) = with_users_text(class) {
+        let ids = (class.get_amqp_class_id(), class.get_amqp_method_id());
+        return write_on(out, channel, ids, &arguments);
+    }
     frame::write(out, frame::METHOD, channel, |out| {
-        let payload = gen_class(class)(Vec::new().into()).expect("a vector takes every write");
+        let payload = gen_class(class)(Vec::new().into()).expect("the arguments are the broker's");
         out.extend_from_slice(&payload.write);
     });
+}
+
+/// The arguments of a method that repeats a name. `amq-protocol` refuses to write a NUL character,
+/// which RabbitMQ allows in names.
+fn with_users_text(class: &AMQPClass) -> Option<Vec<Argument<'_>>> {
+    Some(match class {
+        AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
+            reply_code,
+            reply_text,
+            class_id,
+            method_id,
+        }))
+        | AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
+            reply_code,
+            reply_text,
+            class_id,
+            method_id,
+        })) => {
+            vec![Short(*reply_code), Name(reply_text.as_str()), Short(*class_id), Short(*method_id)]
+        }
+        AMQPClass::Queue(queue::AMQPMethod::DeclareOk(ok)) => {
+            vec![Name(ok.queue.as_str()), Long(ok.message_count), Long(ok.consumer_count)]
+        }
+        AMQPClass::Basic(
+            basic::AMQPMethod::ConsumeOk(basic::ConsumeOk { consumer_tag })
+            | basic::AMQPMethod::CancelOk(basic::CancelOk { consumer_tag }),
+        ) => vec![Name(consumer_tag.as_str())],
+        AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)) => {
+            vec![Name(cancel.consumer_tag.as_str()), Bits(cancel.nowait.into())]
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_may_contain_nul() {
+        let name = || "a\0b".into();
+        let (reply_code, class_id, method_id) = (404, 50, 10);
+        let close = connection::Close { reply_code, reply_text: name(), class_id, method_id };
+        let fail = channel::Close { reply_code, reply_text: name(), class_id, method_id };
+        let declared = queue::DeclareOk { queue: name(), message_count: 7, consumer_count: 2 };
+        let cancel = basic::Cancel { consumer_tag: name(), nowait: true };
+        for class in [
+            AMQPClass::Connection(connection::AMQPMethod::Close(close)),
+            AMQPClass::Channel(channel::AMQPMethod::Close(fail)),
+            AMQPClass::Queue(queue::AMQPMethod::DeclareOk(declared)),
+            AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(basic::ConsumeOk {
+                consumer_tag: name(),
+            })),
+            AMQPClass::Basic(basic::AMQPMethod::CancelOk(basic::CancelOk { consumer_tag: name() })),
+            AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)),
+        ] {
+            let mut frame = Vec::new();
+            write(&mut frame, 1, &class);
+            assert_eq!(parse(&frame[7..frame.len() - 1]), Ok(class));
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! Public for tests and fuzzing; brokers use [`crate::Amqp091Session`].
 
+pub(crate) mod arguments;
 pub mod deaths;
 pub mod deliver;
 pub mod envelope;
