@@ -224,7 +224,8 @@ impl SmsProvider {
         };
         check_template(&template, gateway.is_form)?;
         let header = |(name, value): (&String, &String)| {
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+            let header =
+                HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             header.ok_or_else(|| format!("`{name}` is not a valid header"))
         };
         let headers = gateway.headers.iter().map(header).collect::<Result<_, _>>()?;

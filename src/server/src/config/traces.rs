@@ -69,7 +69,7 @@ fn headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
             return Err(format!("`{name}` is not a valid header name"));
         }
         // The value may be a secret.
-        if HeaderValue::from_str(value).is_err() {
+        if HeaderValue::from_bytes(value.as_bytes()).is_err() {
             return Err(format!(
                 "the value of `{name}` contains characters that are not allowed in a header"
             ));

@@ -87,7 +87,7 @@ impl Definitions {
 
 async fn send(file: &File, clients: &Clients) -> io::Result<()> {
     let DefinitionsFile { json, options } = file.request();
-    let request = Request::post(PATH).header(OPTIONS, serde_json::to_string(&options)?);
+    let request = Request::post(PATH).header(OPTIONS, serde_json::to_vec(&options)?);
     let request = request.body(Body::from(json)).map_err(io::Error::other)?;
     let Some(response) = clients.ask_leader(request).await else { return Ok(()) };
     let (head, body) = response?.into_parts();

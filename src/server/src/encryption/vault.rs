@@ -115,7 +115,7 @@ impl Vault {
             // An agent may write the token after the start.
             .header("x-vault-token", self.token().map_err(unavailable)?);
         if !self.settings.namespace.is_empty() {
-            request = request.header("x-vault-namespace", &self.settings.namespace);
+            request = request.header("x-vault-namespace", self.settings.namespace.as_bytes());
         }
         let request = request.body(body).map_err(|error| unavailable(error.to_string()))?;
         // The caller limits the time.

@@ -80,7 +80,7 @@ impl Collector {
         let json = HeaderValue::from_static("application/json");
         let mut request = Request::post(self.url.as_str()).header(header::CONTENT_TYPE, json);
         for (name, value) in &self.headers {
-            request = request.header(name.as_str(), value.as_str());
+            request = request.header(name.as_str(), value.as_bytes());
         }
         let mut request = request.body(body).map_err(|error| broken(error.to_string()))?;
         add_default_headers(&mut request);

@@ -185,11 +185,11 @@ def test_apns_with_a_signing_key(push: BaseClient, apns: Apns) -> None:
     app = Application(push, "APNS", **APPLE)
     assert "hexadecimal" in refused(app.endpoint, "../other")[1]
     endpoint = app.endpoint("AB01")
-    push.publish(TargetArn=endpoint, Message="hi", **options("APNS", TTL=60, COLLAPSE_ID="c"))
+    push.publish(TargetArn=endpoint, Message="hi", **options("APNS", TTL=60, COLLAPSE_ID="café"))
     first = apns.next()
     assert (first["status"], json.loads(first["body"])) == (200, {"aps": {"alert": "hi"}})
     names = [":path", "apns-topic", "apns-push-type", "apns-collapse-id"]
-    assert [first["headers"][n] for n in names] == ["/3/device/ab01", "com.example.shop", "alert", "c"]
+    assert [first["headers"][n] for n in names] == ["/3/device/ab01", "com.example.shop", "alert", "café"]
     assert 0 < int(first["headers"]["apns-expiration"]) - time.time() <= 61
     push.publish(TargetArn=endpoint, **structure(APNS={"aps": {"content-available": 1}}))
     second = apns.next()

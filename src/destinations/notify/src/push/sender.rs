@@ -144,7 +144,9 @@ impl Sender {
                 let headers = notification.headers(lifetime);
                 let headers = headers.chain(topic.map(|topic| (apns::TOPIC, topic)));
                 let request = Request::post(format!("{url}/3/device/{device}"));
-                headers.fold(request, |request, (name, value)| request.header(name, value))
+                headers.fold(request, |request, (name, value)| {
+                    request.header(name, value.into_bytes())
+                })
             }
             (_, Method::ServiceAccount { project, .. }) => {
                 Request::post(format!("{url}/v1/projects/{project}/messages:send"))
