@@ -141,9 +141,15 @@ def test_another_users_name_in_user_id_is_406(channel, queue):
 MIB = 1 << 20
 
 
+@pytest.fixture
+def small_frames(monkeypatch):
+    """pika refuses the protocol's smallest frame size, which older clients use."""
+    monkeypatch.setattr(pika.spec, "FRAME_MIN_SIZE", 4096)
+
+
 @pytest.mark.parametrize("size", [0, 1, 4095, 131072 - 8, 131072 - 7, 131072, MIB, 10 * MIB])
 @pytest.mark.parametrize("frame_max", [4096, 131072])
-def test_bodies_of_any_size_return_unchanged(amqp, name, size, frame_max):
+def test_bodies_of_any_size_return_unchanged(amqp, name, size, frame_max, small_frames):
     body = random.Random(size).randbytes(size)
     connection = amqp.connect(frame_max=max(frame_max, amqp.frame_min))
     channel = connection.channel()
@@ -155,7 +161,7 @@ def test_bodies_of_any_size_return_unchanged(amqp, name, size, frame_max):
     connection.close()
 
 
-def test_a_large_body_reaches_a_consumer_with_smaller_frames(amqp, channel, shared_queue):
+def test_a_large_body_reaches_a_consumer_with_smaller_frames(amqp, channel, shared_queue, small_frames):
     body = random.Random(7).randbytes(MIB)
     channel.basic_publish("", shared_queue, body)
     narrow = amqp.connect(frame_max=amqp.frame_min)

@@ -37,7 +37,7 @@ def test_a_large_message_is_on_every_node(tmp_path):
         assert leader.status()["term"] == term, "a node was taken for dead"
         # Two of three had it when it was confirmed; the third has to get it as well.
         for node in list(cluster.nodes.values()):
-            connection = cluster.transfer(node.number).connect()
+            connection = cluster.transfer(node.number).connect(max_inbound_message_body_size=BODY_BYTES)
             channel = connection.channel()
             method, _, got = channel.basic_get("large")
             assert method is not None, f"node {node.number} has lost it"

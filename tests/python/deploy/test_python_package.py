@@ -112,5 +112,6 @@ def run_pytest(tmp_path, tests, variables=None):
         "RABBITMQ_DEFAULT_PASS": "secret",
     } | (variables or {})
     command = [sys.executable, "-m", "pytest", "-p", "isthmus.pytest_plugin", "-Werror"]
+    command.append("-Wignore:BlockingConnection is deprecated")
     subprocess.run(command, cwd=tmp_path, env=environment, check=True)
     assert list((tmp_path / "tmp").iterdir()) == []

@@ -238,7 +238,8 @@ def test_temporary_topics_work_in_a_mesh_that_shares_no_exchange(tmp_path):
             ask(*mesh, shared_queue(mesh), "topic")
 
 
-def test_copies_that_the_broker_has_rewritten_pass_the_check_of_heads(mesh, requests):
+def test_copies_that_the_broker_has_rewritten_pass_the_check_of_heads(mesh, requests, monkeypatch):
+    monkeypatch.setattr(pika.data, "_MAX_FIELD_NESTING_DEPTH", 64)
     east, west, _ = mesh
     repeated = {"AMQ_SCHEDULED_DELAY": 1, "AMQ_SCHEDULED_PERIOD": 1, "AMQ_SCHEDULED_REPEAT": 1}
     nested = "deep"

@@ -38,7 +38,7 @@ BODIES = {
 }
 
 # For each sender what is set, one row each; what is beside it in a row is needed to say it.
-# pika writes no floating-point numbers; src/server/tests/interop.rs has them.
+# src/server/tests/interop.rs has floating-point numbers.
 AMQP_ROWS = [
     [("message-id", "m-1")],
     [("correlation-id", "c-1")],

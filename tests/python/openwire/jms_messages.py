@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import boto3
-import pika.compat
 
 import interop
 import rawamqp10
@@ -66,8 +65,6 @@ class Sample:
         assert self.has_body(body), (self.kind, self.compressed, self.properties["size"])
         for name, (kind, value) in self.properties.items():
             got = headers[name]
-            if isinstance(got, pika.compat.long) and isinstance(value, float):
-                value = int(value)  # pika truncates floats when it decodes them.
             # MQTT, STOMP and SQS carry numbers as text.
             is_spelled = isinstance(got, str) and kind != "string"
             assert (json.loads(got) if is_spelled else got) == value, name

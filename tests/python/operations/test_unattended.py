@@ -143,13 +143,12 @@ def test_a_backup_causes_no_disk_alarm_and_evicts_no_trash(small_disk, tmp_path)
             assert "before the trash is evicted" in cli(backup, code=1)
         cli("trash restore purged")
         broker.stop()
-        # The start would remove an unfinished spare segment, and so free more space.
-        for unfinished in disk.path.rglob("spare-*.seg.tmp"):
-            unfinished.unlink()
-        broker.settings["alarms.disk_free"] = f"{(disk.free_bytes >> 20) - 15}MiB"
+        broker.settings["alarms.disk_free"] = "200MiB"
         broker.start()
         cli = Cli(broker, tmp_path)
-        assert "before a disk alarm" in cli(backup, code=1)
+        # Only now, because the start removes files that it does not need.
+        with disk.filled(leave_bytes=(200 + 15) << 20):
+            assert "before a disk alarm" in cli(backup, code=1)
         assert not list(disk.path.glob("today*"))
         cli(f"backup {tmp_path}/elsewhere")
 
