@@ -69,9 +69,8 @@ class DuckDb(Isthmus):
         ms, slide, size = f"epoch_ms({time})", slide * 1000, size * 1000
         starts = f"range({ms} - ({ms} - {offset * 1000}) % {slide}, {ms} - {size}, -{slide})"
         return f"""(
-          SELECT * EXCLUDE (start), make_timestamp_ms(start) AS window_start,
-            make_timestamp_ms(start + {size}) AS window_end,
-            make_timestamp_ms(start + {size} - 1) AS window_time
+          SELECT * EXCLUDE (start), epoch_ms(start) AS window_start,
+            epoch_ms(start + {size}) AS window_end, epoch_ms(start + {size} - 1) AS window_time
           FROM (SELECT *, unnest({starts}) AS start FROM {table}))"""
 
     def session(self, table: str, time: str, key: str, gap: int) -> str:

@@ -10,7 +10,7 @@ from typing import Any
 
 import duckdb
 
-from dialects import Insert
+from dialects import TIME, Insert
 
 Row = dict[str, Any]
 # The rows of each INSERT, by its name.
@@ -23,6 +23,8 @@ class Oracle:
         self.database = duckdb.connect(config=config)
 
     def load(self, table: str, columns: dict[str, str], rows: Iterable[Row]) -> None:
+        # `epoch_ms` of DuckDB 2.0.1 fails for a timestamp with a precision.
+        columns = {name: "TIMESTAMP" if kind == TIME else kind for name, kind in columns.items()}
         with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
             file.writelines(json.dumps(row) + "\n" for row in rows)
             file.flush()
