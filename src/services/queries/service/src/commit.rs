@@ -90,7 +90,7 @@ impl Job {
                 live.forget_failures();
             }
         }
-        if run.has_caught_up(commit) {
+        if run.has_caught_up(commit) || run.keeps_input_needlessly(term, query).await {
             locked.release_input().await?;
         }
         run.trim_buffers(&commit.positions).await;

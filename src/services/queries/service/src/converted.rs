@@ -9,7 +9,7 @@ use isthmus_query_protocol::{Commit, PUNCTUAL_MS, Plan, Semantics};
 
 use crate::Error;
 use crate::job::Run;
-use crate::query::{Live, Locked};
+use crate::query::{Live, Locked, Query};
 use crate::store::Checkpoint;
 use crate::stored::{Key, Progress, Stored};
 use crate::term::Term;
@@ -41,6 +41,29 @@ impl Run {
     pub(crate) fn has_caught_up(&self, commit: &Commit) -> bool {
         let recent_ms = self.now_ms.load(Ordering::Relaxed).saturating_sub(PUNCTUAL_MS);
         commit.is_finished || commit.complete_ms >= Some(recent_ms.max(self.opened_ms))
+    }
+
+    /// Whether `query` keeps its input although nothing is left to read, here or upstream. It would
+    /// not commit again before the next record.
+    pub(crate) async fn keeps_input_needlessly(&self, term: &Term, query: &Query) -> bool {
+        let (key, checkpoint) = (&query.key, query.live.lock().checkpoint.clone());
+        let Some(checkpoint) = checkpoint.filter(|it| it.unsent == 0 && term.keeps_input(key))
+        else {
+            return false;
+        };
+        for source in &self.sources {
+            let Ok(partitions) = source.partitions(term, &self.client, &key.vhost).await else {
+                return false;
+            };
+            let streams = Vec::from_iter(partitions.iter().map(|it| it.held.id));
+            let upstream = term.upstream(&key.vhost, &streams).await;
+            if !upstream.is_ok_and(|all| all.values().all(|it| it.complete_ms.is_none()))
+                || term.unread(key, source, &checkpoint).await.is_none_or(|(lag, _)| lag > 0)
+            {
+                return false;
+            }
+        }
+        true
     }
 }
 
