@@ -189,7 +189,8 @@ def test_apns_with_a_signing_key(push: BaseClient, apns: Apns) -> None:
     first = apns.next()
     assert (first["status"], json.loads(first["body"])) == (200, {"aps": {"alert": "hi"}})
     names = [":path", "apns-topic", "apns-push-type", "apns-collapse-id"]
-    assert [first["headers"][n] for n in names] == ["/3/device/ab01", "com.example.shop", "alert", "café"]
+    sent = [first["headers"][n].encode("latin-1").decode() for n in names]
+    assert sent == ["/3/device/ab01", "com.example.shop", "alert", "café"]
     assert 0 < int(first["headers"]["apns-expiration"]) - time.time() <= 61
     push.publish(TargetArn=endpoint, **structure(APNS={"aps": {"content-available": 1}}))
     second = apns.next()
