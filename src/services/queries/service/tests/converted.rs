@@ -70,10 +70,24 @@ async fn legacy_state_stays_legacy_until_a_worker_replaces_it() {
     assert!(!opened.has_legacy_state);
     assert_eq!(job.read().await.unwrap(), ["in=2"]);
 
+    rig.publish("", "in", &["3"]).await;
     job.commit(&[], b"", false).await.unwrap();
     assert!(rig.keeps_input());
     job.complete_ms = Some(u64::MAX);
     job.commit(&[], b"", false).await.unwrap();
+    assert!(!rig.keeps_input());
+}
+
+#[tokio::test]
+async fn retention_applies_again_when_nothing_is_left_to_read() {
+    let (rig, plan) = (Rig::start().await, plan(stream("in"), &[stream("out")]));
+    rig.upgrade(&plan).await;
+    rig.publish("", "in", &["2"]).await;
+    rig.act(Action::Resume).await.unwrap();
+    let (mut job, _) = rig.open(&plan).await;
+    assert_eq!(job.read().await.unwrap(), ["in=2"]);
+    assert!(rig.keeps_input());
+    job.commit(&[], b"", true).await.unwrap();
     assert!(!rig.keeps_input());
 }
 
