@@ -156,7 +156,7 @@ pub fn write(out: &mut Vec<u8>, channel: u16, class: &AMQPClass) {
 }
 
 /// The arguments of a method that repeats a name. `amq-protocol` refuses to write a NUL character,
-/// which RabbitMQ allows in names.
+/// which a client may have put into the name.
 fn with_users_text(class: &AMQPClass) -> Option<Vec<Argument<'_>>> {
     Some(match class {
         AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {

@@ -11,7 +11,7 @@ static BASE64: LazyLock<base64::engine::Simd> =
 
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 static BASE64: LazyLock<base64::engine::GeneralPurpose> = LazyLock::new(|| {
-    base64::engine::GeneralPurpose::new(&base64_simd::alphabet::STANDARD, PAD_INDIFFERENT)
+    base64::engine::GeneralPurpose::new(&base64::alphabet::STANDARD, PAD_INDIFFERENT)
 });
 
 /// Appends the base64 of `bytes`.
