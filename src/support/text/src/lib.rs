@@ -38,7 +38,15 @@ pub fn read_secret(path: &Path) -> io::Result<String> {
 /// # Errors
 /// If it cannot be read, or does not match its byte order mark.
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    let mut text = decode_as(&fs::read(path)?, LATIN_1)?.into_owned();
+    let bytes = fs::read(path)?;
+    let mut text = decode_as(&bytes, LATIN_1)?.into_owned();
+    // A parser would skip a section in another encoding, and it may revoke a client.
+    let is_utf16 = matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let has_ascii = bytes.array_windows().any(|part| part == b"-----BEGIN ");
+    if has_ascii && (is_utf16 || text.contains("-\0B\0E\0G\0I\0N\0")) {
+        let advice = "it joins UTF-16 and UTF-8 files; save each as UTF-8, and join them again";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, advice));
+    }
     // Bundles are joined files. A parser skips a section unless it begins a line.
     for before in ["\u{feff}", "ï»¿", "-----"] {
         text = text.replace(&format!("{before}-----BEGIN "), &format!("{before}\n-----BEGIN "));
@@ -180,5 +188,20 @@ mod tests {
         }
         let file = saved(&[&b"friendlyName: caf\xe9\n"[..], SECTION.as_bytes()].concat());
         assert!(read_pem(file.path()).expect("read").ends_with(SECTION.as_bytes()));
+    }
+
+    #[test]
+    fn pem_in_two_encodings_is_refused() {
+        let section = "-----BEGIN X509 CRL-----\r\nAAAA\r\n-----END X509 CRL-----\r\n";
+        let utf16 =
+            Vec::from_iter(format!("\u{feff}{section}").encode_utf16().flat_map(u16::to_le_bytes));
+        let read = |parts: &[&[u8]]| {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            fs::write(&file, parts.concat()).expect("written");
+            read_pem(file.path())
+        };
+        assert_eq!(read(&[&utf16]).expect("one encoding"), section.as_bytes());
+        read(&[&utf16, section.as_bytes()]).expect_err("UTF-16 first");
+        read(&[section.as_bytes(), &utf16]).expect_err("UTF-8 first");
     }
 }
