@@ -49,10 +49,60 @@ pub enum DiscardReason {
     ConsumerClosed,
     /// It has QoS 0, and its MQTT subscriber is offline.
     Offline,
+    /// Its offline MQTT session was ended, because it would have set off the disk alarm.
+    SessionEvicted,
+}
+
+/// Who has decided that a message is discarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// A user asked for it, with a request, a limit or a policy.
+    User,
+    /// A protocol's specification, or AWS's documentation, requires it.
+    Specification,
+    /// The broker alone. This is a loss, which is recorded until an operator acknowledges it.
+    Nobody,
+}
+
+impl DiscardReason {
+    /// Who asks for discards with this reason. A default of the broker asks for nothing, so a message
+    /// that only a default would discard must be parked instead.
+    pub fn author(self) -> Author {
+        match self {
+            DiscardReason::Expired
+            | DiscardReason::Rejected
+            | DiscardReason::MaxLength
+            | DiscardReason::DeliveryLimit
+            | DiscardReason::DeadLetterUnroutable
+            | DiscardReason::DeadLetterCycle
+            | DiscardReason::Refused
+            | DiscardReason::Duplicate
+            | DiscardReason::Replaced
+            | DiscardReason::Purged
+            | DiscardReason::Deleted
+            | DiscardReason::QueueDeleted
+            | DiscardReason::QueueExpired
+            | DiscardReason::SessionEnded
+            | DiscardReason::Forbidden
+            | DiscardReason::ConsumerClosed => Author::User,
+            DiscardReason::Unroutable
+            | DiscardReason::Retention
+            | DiscardReason::RetainedLimit
+            | DiscardReason::TooLarge
+            | DiscardReason::InvalidTopic
+            | DiscardReason::Offline => Author::Specification,
+            DiscardReason::SessionEvicted => Author::Nobody,
+        }
+    }
+
+    /// Its value in metrics.
+    pub fn label(self) -> &'static str {
+        LABELS[self as usize].1
+    }
 }
 
 /// The value of each reason in metrics.
-const LABELS: [(DiscardReason, &str); 22] = [
+const LABELS: [(DiscardReason, &str); 23] = [
     (DiscardReason::Expired, "expired"),
     (DiscardReason::Rejected, "rejected"),
     (DiscardReason::MaxLength, "maxlen"),
@@ -75,6 +125,7 @@ const LABELS: [(DiscardReason, &str); 22] = [
     (DiscardReason::Forbidden, "forbidden"),
     (DiscardReason::ConsumerClosed, "consumer_closed"),
     (DiscardReason::Offline, "offline"),
+    (DiscardReason::SessionEvicted, "session_evicted"),
 ];
 
 impl From<DeathReason> for DiscardReason {

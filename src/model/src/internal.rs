@@ -40,6 +40,10 @@ pub const BRIDGE_RETRY_PREFIX: &str = "amq.bridge.";
 /// users cannot use them, and nothing routes to them.
 pub const TRASH_PREFIX: &str = "amq.trash.";
 
+/// The prefix of the queue in which the broker parks the messages of another queue that it has given up
+/// on. It has that queue's permissions, and nothing routes to it.
+pub const PARKED_PREFIX: &str = "amq.parked.";
+
 /// The service streams of SQL queries. They record the [publisher](crate::publisher) of a message.
 pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
 
@@ -161,6 +165,16 @@ fn is_declared_by_bridge(QueueDef { arguments, .. }: &QueueDef) -> bool {
 /// The stream that buffers direct puts to the Firehose delivery stream `name`.
 pub fn firehose_buffer(name: &str) -> Arc<str> {
     format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
+}
+
+/// The queue for the parked messages of the queue `source`.
+pub fn parking_queue(source: &str) -> Arc<str> {
+    format!("{PARKED_PREFIX}{source}").into()
+}
+
+/// The queue whose parked messages the queue `name` holds.
+pub fn parked_from(name: &str) -> Option<&str> {
+    name.strip_prefix(PARKED_PREFIX)
 }
 
 /// Whether a queue is the direct reply-to address of an AMQP 0-9-1 channel, which is no queue in

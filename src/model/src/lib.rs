@@ -60,7 +60,7 @@ pub use client::{
 };
 pub use command::{Command, Credentials, ManageOp, Publish, Secret, TransactOp, Transfer};
 pub use delivery::{Delivery, SHARED_BODY_DIVISOR};
-pub use discard::{DiscardReason, Discards};
+pub use discard::{Author, DiscardReason, Discards};
 pub use encoding::{Encoding, EncodingId, Encodings, may_name_filter_value, may_name_group};
 pub use event::{CloseReason, Event, Shortage};
 pub use filter::{Candidate, Filter, FilterContext, SharedFilter};
