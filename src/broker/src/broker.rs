@@ -740,6 +740,11 @@ impl Broker {
         }
     }
 
+    /// Says how far this node's free disk space is above the alarm's limit, or below it if negative.
+    pub fn set_disk_headroom(&self, bytes: Option<i64>) {
+        self.0.space.set_headroom(bytes);
+    }
+
     /// Says whether the memory alarm is near.
     pub fn set_memory_low(&self, is_low: bool) {
         if self.0.pressure.set_memory_low(is_low) {

@@ -29,6 +29,10 @@ pub(crate) struct Pressure {
     log_space: AtomicU64,
     /// The part of it that dead letters, due messages and transfers may use, also on a single node.
     move_space: AtomicU64,
+    /// What can be written before a disk alarm blocks publishers; `u64::MAX` if that is unknown.
+    disk_headroom: AtomicU64,
+    /// See [`isthmus_core::Dispatcher::set_disk_load`].
+    disk_load: AtomicU64,
     registry: Arc<Registry>,
     /// Wakes the checkpointer.
     pub(crate) paging_is_due: Notify,
@@ -42,6 +46,8 @@ impl Pressure {
             window: AtomicU64::new(0),
             log_space: AtomicU64::new(u64::MAX),
             move_space: AtomicU64::new(u64::MAX),
+            disk_headroom: AtomicU64::new(u64::MAX),
+            disk_load: AtomicU64::new(0),
             registry,
             paging_is_due: Notify::new(),
         }
@@ -122,6 +128,22 @@ impl Pressure {
 
     pub(crate) fn set_move_space(&self, bytes: Option<u64>) {
         self.move_space.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn disk_headroom(&self) -> Option<u64> {
+        Some(self.disk_headroom.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)
+    }
+
+    pub(crate) fn disk_load(&self) -> u64 {
+        self.disk_load.load(Ordering::Relaxed)
+    }
+
+    /// Sets the headroom, which is negative beyond the alarm's limit, and the size of the page files.
+    pub(crate) fn set_disk_headroom(&self, bytes: Option<i64>, paged_bytes: u64) {
+        let excess = bytes.map_or(0, |bytes| bytes.min(0).unsigned_abs());
+        self.disk_load.store(paged_bytes.saturating_add(excess), Ordering::Relaxed);
+        let left = bytes.map_or(u64::MAX, |bytes| bytes.max(0).unsigned_abs());
+        self.disk_headroom.store(left, Ordering::Relaxed);
     }
 
     /// Sets whether this node's disk is full, and whether other nodes' disks block publishers.

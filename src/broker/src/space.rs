@@ -51,6 +51,8 @@ struct State {
     refused_index: Option<u64>,
     is_purge_due: bool,
     last_snapshot: Option<Instant>,
+    /// This node's free space above its disk alarm's limit.
+    headroom_bytes: Option<i64>,
     /// When this node, as the leader, last asked full voters to use their reserves.
     needed_full_voters_at: Option<Instant>,
 }
@@ -94,6 +96,10 @@ impl Space {
         self.state.lock().status.clone()
     }
 
+    pub(crate) fn set_headroom(&self, bytes: Option<i64>) {
+        self.state.lock().headroom_bytes = bytes;
+    }
+
     /// An entry to purge from the log, so that the member that refused it gets a snapshot instead.
     /// The entries up to a queue's purge would never fit, but the state after it does.
     pub(crate) fn take_purge(&self) -> Option<u64> {
@@ -106,13 +112,14 @@ impl Space {
     pub(crate) fn start(
         self: Arc<Self>,
         member: Option<Member>,
+        pager: Arc<Pager>,
         threads: Threads,
         watchdog: &Watchdog,
     ) {
         if self.reserve.is_none() && member.is_none() {
             return;
         }
-        self.update(member.as_ref(), self.reserve.as_deref().map(Reserve::available_bytes));
+        self.update(member.as_ref(), &pager, self.reserve.as_deref().map(Reserve::available_bytes));
         let mut stop = watchdog.stop.clone();
         watchdog
             .critical("disk-space", async move {
@@ -121,7 +128,7 @@ impl Space {
                     if let Some(reserve) = self.reserve.clone() {
                         available = blocking(&threads, "reserve", move || refill(&reserve)).await;
                     }
-                    self.update(member.as_ref(), available);
+                    self.update(member.as_ref(), &pager, available);
                     tokio::select! {
                         biased;
                         _ = stop.wait_for(|stop| *stop) => return,
@@ -137,14 +144,18 @@ impl Space {
         member.health().update(|own| own.has_disk_alarm = self.pressure.has_disk_alarm());
     }
 
-    fn update(&self, member: Option<&Member>, available: Option<u64>) {
+    fn update(&self, member: Option<&Member>, pager: &Pager, available: Option<u64>) {
         let cluster = member.map(Member::cluster_space).unwrap_or_default();
         let is_needed = member.is_some_and(Member::is_needed_when_full);
         let blocking = self.state.lock().blocking(&cluster, Instant::now());
         let mut status = DiskStatus { blocking, ..DiskStatus::default() };
         let (mut refused_index, mut window_bytes, mut log_space_bytes) = (None, None, None);
+        let mut headroom_bytes = self.state.lock().headroom_bytes;
         if let Some((reserve, available)) = self.reserve.as_ref().zip(available) {
             let options = reserve.options();
+            // A full disk blocks publishers whatever the alarm's limit is.
+            let until_full = available.checked_signed_diff(floor(options, false));
+            headroom_bytes = headroom_bytes.into_iter().chain(until_full).min();
             let soft_bytes = available.saturating_sub(floor(options, is_needed));
             let floor_bytes = floor(options, true);
             let allowance = Allowance { soft_bytes, floor_bytes, reserve: Arc::clone(reserve) };
@@ -166,11 +177,14 @@ impl Space {
                 own.refused_index = refused_index;
                 own.window_bytes = window_bytes;
                 own.log_space_bytes = log_space_bytes;
+                own.headroom_bytes = headroom_bytes;
                 own.needs_full_voters = cluster.needs_full_voters;
             });
             log_space_bytes = member.log_space_bytes();
             self.pressure.set_log_space(log_space_bytes);
+            headroom_bytes = member.headroom_bytes();
         }
+        self.pressure.set_disk_headroom(headroom_bytes, pager.sizes().into_values().sum());
         // A quarter of the reserve is left for publishes in flight, acknowledgements and purges.
         let kept = 2 * window_bytes.max(cluster.window_bytes).unwrap_or(0);
         self.pressure.set_move_space(log_space_bytes.map(|bytes| bytes.saturating_sub(kept)));

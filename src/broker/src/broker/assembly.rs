@@ -273,7 +273,7 @@ impl Assembly {
             watchdog.critical("scrub", scrub.run()).spawn();
         }
         let member = membership.as_ref().map(|membership| membership.member().clone());
-        Arc::clone(&self.space).start(member, threads.clone(), &watchdog);
+        Arc::clone(&self.space).start(member, Arc::clone(&pager), threads.clone(), &watchdog);
         let checkpointer = Checkpointer {
             space: Arc::clone(&self.space),
             driver: Arc::downgrade(&driver),

@@ -211,6 +211,8 @@ impl Leading {
         let unreported = self.large_entries.unreported_bytes();
         self.dispatcher
             .set_move_space(pressure.move_space().map(|it| it.saturating_sub(unreported)));
+        self.dispatcher.set_disk_headroom(pressure.disk_headroom());
+        self.dispatcher.set_disk_load(pressure.disk_load());
     }
 
     /// Handles input of a session, or holds it while frozen. Commands go to the dispatcher one by one

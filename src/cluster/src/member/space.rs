@@ -49,19 +49,30 @@ impl Member {
     /// The space for entries on this node and on a majority of the voters; `None` if there is
     /// plenty. Standbys compute it too, so that it applies from the start of a term.
     pub fn log_space_bytes(&self) -> Option<u64> {
+        self.least_space(u64::MAX, |condition| condition.log_space_bytes)
+    }
+
+    /// What can still be written before the disk alarm of this node, or the alarms of the voters that
+    /// a majority needs, block publishers; `None` if none of them reports it.
+    pub fn headroom_bytes(&self) -> Option<i64> {
+        self.least_space(i64::MAX, |condition| condition.headroom_bytes)
+    }
+
+    /// The space that this node and a majority of the voters have. One that reports none has `plenty`.
+    fn least_space<T: Ord + Copy>(&self, plenty: T, of: fn(&Condition) -> Option<T>) -> Option<T> {
         let health = self.health();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let own = health.own().log_space_bytes.unwrap_or(u64::MAX);
+        let own = of(&health.own()).unwrap_or(plenty);
         let space = |id| {
             if id == self.id {
                 return Some(own);
             }
-            let reported = health.of(id).and_then(|report| report.condition.log_space_bytes);
-            health.is_reachable(id).then_some(reported.unwrap_or(u64::MAX))
+            let reported = health.of(id).and_then(|report| of(&report.condition));
+            health.is_reachable(id).then_some(reported.unwrap_or(plenty))
         };
         let configs = membership.membership().get_joint_config().iter();
-        let bytes = configs.filter_map(|voters| majority_space(voters, space)).fold(own, u64::min);
-        (bytes < u64::MAX).then_some(bytes)
+        let bytes = configs.filter_map(|voters| majority_space(voters, space)).fold(own, T::min);
+        (bytes < plenty).then_some(bytes)
     }
 
     /// Whether the leader needs this node's entries even if its disk is full. A leader of an earlier
@@ -85,8 +96,11 @@ impl Member {
 }
 
 /// The space that a majority of `voters` has, or all reachable ones if they are fewer.
-fn majority_space(voters: &BTreeSet<u64>, space: impl Fn(MemberId) -> Option<u64>) -> Option<u64> {
-    let mut known: Vec<u64> = voters.iter().filter_map(|id| space(MemberId(*id))).collect();
+fn majority_space<T: Ord>(
+    voters: &BTreeSet<u64>,
+    space: impl Fn(MemberId) -> Option<T>,
+) -> Option<T> {
+    let mut known: Vec<T> = voters.iter().filter_map(|id| space(MemberId(*id))).collect();
     known.sort_unstable();
     known.into_iter().rev().take(voters.len() / 2 + 1).min()
 }

@@ -54,6 +54,8 @@ pub struct Condition {
     pub window_bytes: Option<u64>,
     /// Its disk is nearly full, and has this much space for entries that the majority needs.
     pub log_space_bytes: Option<u64>,
+    /// What it can still write before its disk alarm; negative beyond the alarm's limit.
+    pub headroom_bytes: Option<i64>,
     /// It leads, blocks publishers, and has no majority without voters whose disks are full.
     pub needs_full_voters: bool,
 

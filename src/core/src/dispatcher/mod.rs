@@ -203,6 +203,18 @@ impl Dispatcher {
         self.turn.set_move_space(bytes);
     }
 
+    /// Says how many bytes can still be written before the disk alarm blocks publishers, if that is
+    /// known.
+    pub fn set_disk_headroom(&mut self, bytes: Option<u64>) {
+        self.turn.set_disk_headroom(bytes);
+    }
+
+    /// Says what fills the disk: the size of the page files, plus the bytes by which the alarm's
+    /// limit is exceeded. A backlog that is small in comparison is not blamed for the alarm.
+    pub fn set_disk_load(&mut self, bytes: u64) {
+        self.turn.set_disk_load(bytes);
+    }
+
     /// About how many bytes the next entry has so far.
     pub fn gathered_bytes(&self) -> u64 {
         self.turn.proposals.bytes()

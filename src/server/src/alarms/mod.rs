@@ -106,6 +106,7 @@ impl Alarms {
             {
                 pause = pause.min((until_filled / 2).max(PAUSE_MIN));
             }
+            broker.inner().set_disk_headroom(disk_headroom(&stats));
             if let Some(shortage) = changed {
                 broker.set_shortage(shortage);
             }
@@ -196,6 +197,11 @@ fn until_filled(stats: &Stats, measured: Measured) -> Option<Duration> {
 fn until_disk_full(stats: &Stats) -> Option<Duration> {
     let free = stats.disk_free_bytes.filter(|_| !stats.disk)?;
     Some(Duration::from_secs_f64(free as f64 / FILLING_BYTES_PER_S as f64))
+}
+
+/// The free disk space above the alarm's limit; negative below it.
+fn disk_headroom(stats: &Stats) -> Option<i64> {
+    stats.disk_free_bytes?.checked_signed_diff(stats.disk_free_limit_bytes)
 }
 
 /// In whole mebibytes, for people.

@@ -5,6 +5,7 @@
 mod budget;
 mod facts;
 mod formats;
+mod headroom;
 mod move_budget;
 mod proposals;
 mod shares;
@@ -16,6 +17,7 @@ use isthmus_model::{
 };
 
 use self::budget::Budget;
+use self::headroom::Headroom;
 use self::move_budget::MoveBudget;
 use crate::filtering::{Chance, Readers, Routed};
 use crate::{HandoverOptions, Ledger, MessageRun};
@@ -42,6 +44,7 @@ pub(crate) struct Turn {
     /// The format of the log.
     format: u32,
     move_budget: MoveBudget,
+    headroom: Headroom,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -68,6 +71,7 @@ impl Turn {
             proposals: Proposals::default(),
             format: ledger.format(),
             move_budget: MoveBudget::default(),
+            headroom: Headroom::default(),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
             memory_level: MemoryLevel::Normal,
@@ -78,9 +82,10 @@ impl Turn {
         }
     }
 
-    /// Reads the format of the log.
+    /// Reads the format of the log, and how much of it is not paged.
     pub(crate) fn follow(&mut self, ledger: &Ledger) {
         self.format = ledger.format();
+        self.headroom.unpaged_bytes = ledger.unpaged_bytes();
     }
 
     /// The epoch of deliveries that are made now.
