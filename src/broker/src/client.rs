@@ -375,6 +375,19 @@ impl Client {
         self.run_transfer(Transfer { from, to, messages, copies: false, redrives: true }).await
     }
 
+    /// Prepares the queue in which a service parks messages of `source`, and returns its name. `None`
+    /// if a policy asks for discarding them. The queue is deleted after a minute without messages.
+    ///
+    /// # Errors
+    /// If this is not the broker's own client, or a member of the cluster is not upgraded yet.
+    pub async fn open_parking(&self, source: &str) -> Result<Option<Arc<str>>, CommandError> {
+        let op = ManageOp::OpenParking { queue: source.into() };
+        Ok(match self.ask(|token| Command::Manage { token, op }).await? {
+            Reply::Queue { name, .. } => Some(name),
+            _ => None,
+        })
+    }
+
     async fn run_transfer(&self, transfer: Transfer) -> Result<u64, CommandError> {
         let op = ManageOp::Transfer(transfer);
         match self.ask(|token| Command::Manage { token, op }).await? {

@@ -206,7 +206,7 @@ impl Engine {
         let mut facts = ledger.term_facts(term, options.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
         upgrade.notices.iter().for_each(Notice::log);
-        let entry = Arc::new(Leading::first_entry(facts, &mut clock));
+        let entry = Arc::new(ledger.first_entry(facts, clock.now().log));
         let index = node.propose(Proposal::without_position(&entry));
         state_machine.apply(index, None, &entry);
         state_machine.applied_term = node.term();
@@ -430,7 +430,7 @@ impl Engine {
         let mut facts = ledger.term_facts(term, self.dispatcher.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
         elected.conversions = upgrade.notices;
-        let entry = Arc::new(Leading::first_entry(facts, &mut clock));
+        let entry = Arc::new(ledger.first_entry(facts, clock.now().log));
         let position = LogPosition { term, number: 0 };
         elected.election.proposer.propose(Proposal::with_position(position, &entry, 0));
         self.proposed_time = self.proposed_time.max(entry.time);

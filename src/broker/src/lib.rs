@@ -112,8 +112,9 @@ pub use isthmus_core::policy::Policy;
 pub use isthmus_core::stream::FIREHOSE_OFFSET_PREFIX;
 pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
-    ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, PolicyImpact,
-    Receivers, RetainedUsage, Room, ShareOptions, TrashItem, Whereabouts, YIELDING_CONSUMER,
+    ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, Parked,
+    PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashItem, Whereabouts,
+    YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;

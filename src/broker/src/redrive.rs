@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_contract::Command;
 use isthmus_core::topology::{BRIDGE_RETRY_PREFIX, is_service_queue};
+use isthmus_model::internal::ERROR_HEADER;
 use isthmus_model::{
     Action, Annotations, CommandError, Lifetime, QueueDef, Settlement, SharedOptions, Table,
     TopologyChange, Use,
@@ -16,8 +17,7 @@ use isthmus_model::{
 use crate::{Broker, Client, Unrestricted};
 
 /// The headers that a bridge adds to a dead letter: the reason, and the address at its destination.
-pub const BRIDGE_HEADERS: [&str; 3] =
-    ["x-isthmus-error", "x-isthmus-exchange", "x-isthmus-routing-key"];
+pub const BRIDGE_HEADERS: [&str; 3] = [ERROR_HEADER, "x-isthmus-exchange", "x-isthmus-routing-key"];
 
 /// The bridges of a broker.
 pub trait DeadLetterSources: Send + Sync {

@@ -15,6 +15,7 @@ mod streams;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time_jump;
 mod trash;
 mod write_out;
 

@@ -45,7 +45,7 @@ pub use dispatcher::{
     AuditStamp, Backlog, ClientName, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus,
     Counters, Culprit, Definition, DefinitionChange, DeletedMessages, Dispatcher,
     DispatcherOptions, ExchangeCounters, Federated, HandoverOptions, KeptInput, LargeQueue, Link,
-    LinkCount, Links, MemoryLevel, Named, Output, PAUSED, PolicyImpact, Promotion,
+    LinkCount, Links, MemoryLevel, Named, Output, PAUSED, Parked, PolicyImpact, Promotion,
     ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES,
     SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,

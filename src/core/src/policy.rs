@@ -72,7 +72,7 @@ const WITHOUT_EFFECT: [&str; 14] = [
 const NOT_IMPLEMENTED: [&str; 1] = ["shards-per-node"];
 
 /// Keys with an effect that an operator policy may have.
-const OF_OPERATORS: [&str; 10] = [
+const OF_OPERATORS: [&str; 11] = [
     "consumer-timeout",
     "delayed-retry-max",
     "delayed-retry-min",
@@ -83,7 +83,12 @@ const OF_OPERATORS: [&str; 10] = [
     "max-length-bytes",
     "message-ttl",
     "overflow",
+    "undeliverable",
 ];
+
+/// The keys of a policy that can apply to parked messages. Others could move them past the
+/// permissions of their source.
+const OF_PARKING: [&str; 4] = ["max-length", "max-length-bytes", "message-ttl", "undeliverable"];
 
 /// A delivery limit that allows any number of deliveries.
 const UNLIMITED: u64 = u64::MAX;
@@ -240,6 +245,8 @@ pub struct Definition {
     pub dead_letter_routing_key: Option<Arc<str>>,
     /// Whether `dead-letter-strategy` is `at-least-once`.
     pub at_least_once: Option<bool>,
+    /// Whether `undeliverable` is `discard`, and not `park`.
+    pub discards_undeliverable: Option<bool>,
     /// `alternate-exchange`.
     pub alternate_exchange: Option<Arc<str>>,
     /// `consumer-timeout`, in milliseconds.
@@ -319,6 +326,8 @@ pub struct Policy {
     without_effect: Vec<Arc<str>>,
     /// Whether streams support all of its keys.
     fits_streams: bool,
+    /// Whether all of its keys are among [`OF_PARKING`].
+    fits_parking: bool,
     skipped_types: SkippedTypes,
     is_of_operator: bool,
 }
@@ -364,6 +373,7 @@ impl Policy {
             is_of_operator: kind == SettingKind::OperatorPolicy,
             skipped_types: SkippedTypes::of(definition, apply_to),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
+            fits_parking: definition.0.iter().all(|(key, _)| OF_PARKING.contains(&key.as_str())),
         };
         // Every publish to a topic is matched with it.
         if apply_to == ApplyTo::Topics && policy.pattern.backtracks() {
@@ -428,6 +438,13 @@ impl Policy {
                 "dead-letter-strategy" => {
                     d.at_least_once = Some(is_at_least_once(value));
                     continue;
+                }
+                "undeliverable" => {
+                    if matches!(self.apply_to, ApplyTo::Streams | ApplyTo::Exchanges) {
+                        let scope = "streams or exchanges";
+                        return Err(PolicyError::OutOfScope { key: key.to_owned(), scope });
+                    }
+                    d.discards_undeliverable = Some(discards_undeliverable(key, value)?);
                 }
                 "alternate-exchange" => d.alternate_exchange = Some(text(key, value)?),
                 "consumer-timeout" => {
@@ -562,6 +579,14 @@ fn overflow(key: &str, value: &Value) -> Result<Overflow, PolicyError> {
         Some("reject-publish") => Ok(Overflow::RejectPublish),
         Some("reject-publish-dlx") => Ok(Overflow::RejectPublishDlx),
         _ => Err(invalid(key, "drop-head, reject-publish or reject-publish-dlx")),
+    }
+}
+
+fn discards_undeliverable(key: &str, value: &Value) -> Result<bool, PolicyError> {
+    match value.as_str() {
+        Some("park") => Ok(false),
+        Some("discard") => Ok(true),
+        _ => Err(invalid(key, "park or discard")),
     }
 }
 

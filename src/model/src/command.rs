@@ -269,6 +269,13 @@ pub enum ManageOp {
         /// What the session wants to be stored with them.
         record: Table,
     },
+    /// Prepare [`parking_queue`](crate::internal::parking_queue) for messages that a service has given
+    /// up on. Answer: [`Reply::Queue`](crate::Reply::Queue), or [`Reply::Ok`](crate::Reply::Ok) if a
+    /// policy asks for discarding them.
+    OpenParking {
+        /// The queue to which they belong, and to which a redrive returns them.
+        queue: Arc<str>,
+    },
     /// Put messages into another queue: all of them, or none. Answer:
     /// [`Reply::Messages`](crate::Reply::Messages), how many.
     Transfer(Transfer),

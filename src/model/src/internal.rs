@@ -44,6 +44,9 @@ pub const TRASH_PREFIX: &str = "amq.trash.";
 /// on. It has that queue's permissions, and nothing routes to it.
 pub const PARKED_PREFIX: &str = "amq.parked.";
 
+/// The header that says why the broker has parked or dead-lettered a message.
+pub const ERROR_HEADER: &str = "x-isthmus-error";
+
 /// The service streams of SQL queries. They record the [publisher](crate::publisher) of a message.
 pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
 
@@ -90,9 +93,11 @@ pub enum Internal {
     Mesh,
     /// The default dead-letter queue of a bridge, or [`LINK_DEAD_LETTERS`].
     DeadLetters,
+    /// The parked messages of another queue.
+    Parked,
 }
 
-const BY_PREFIX: [(&str, Internal); 9] = [
+const BY_PREFIX: [(&str, Internal); 10] = [
     (MQTT_SESSION_PREFIX, Internal::MqttSession),
     (MQTT_SHARED_PREFIX, Internal::MqttShared),
     (STOMP_SUBSCRIPTION_PREFIX, Internal::StompSubscription),
@@ -100,6 +105,7 @@ const BY_PREFIX: [(&str, Internal); 9] = [
     (SERVICE_QUEUE_PREFIX, Internal::Sns),
     (SERVICE_STREAM_PREFIX, Internal::ServiceStream),
     (BRIDGE_RETRY_PREFIX, Internal::Bridge),
+    (PARKED_PREFIX, Internal::Parked),
     (REPLY_QUEUE_PREFIX, Internal::Temporary),
     (GENERATED_PREFIX, Internal::Temporary),
 ];

@@ -126,6 +126,12 @@ pub enum Failure {
         /// Whether the delivery counts as failed.
         delivery_failed: bool,
     },
+    /// The same at one of RabbitMQ's addresses, whose clients dead-letter a message in this way.
+    /// Without a dead-letter target, it stays for other consumers.
+    Declined {
+        /// Whether the delivery counts as failed.
+        delivery_failed: bool,
+    },
     /// It expired in the client's prefetch buffer.
     Expired,
 }

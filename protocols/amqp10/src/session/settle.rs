@@ -111,12 +111,11 @@ impl Amqp10Session {
             Outcome::Modify { delivery_failed, undeliverable_here: true } if is_jms() => {
                 Outcome::DeadLetter(Failure::Undeliverable { delivery_failed })
             }
-            // That is how RabbitMQ's clients discard a message with annotations.
-            Outcome::Modify { undeliverable_here: true, .. }
+            Outcome::Modify { delivery_failed, undeliverable_here: true }
                 if consumer()
                     .is_some_and(|link| link.audience.is_rabbitmq && !link.audience.is_jms) =>
             {
-                Outcome::Reject
+                Outcome::DeadLetter(Failure::Declined { delivery_failed })
             }
             outcome => outcome,
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use isthmus_cluster::SingleNode;
 use isthmus_cluster::member::{Encode, Lease, Proposer};
 use isthmus_core::{
-    Dispatcher, DispatcherOptions, Fact, Ledger, LogEntry, LogPosition, Output, Warning, codec,
+    Dispatcher, DispatcherOptions, Ledger, LogEntry, LogPosition, Output, Warning, codec,
 };
 use isthmus_model::{
     CloseReason, Command, CommandError, Event, IdMap, Publish, Reply, SessionId, Time,
@@ -169,11 +169,6 @@ impl Leading {
             was_frozen: false,
             notes: None,
         }
-    }
-
-    /// The entry that begins a term.
-    pub(super) fn first_entry(facts: Vec<Fact>, clock: &mut ClockSource) -> LogEntry {
-        LogEntry { time: clock.now().log, facts }
     }
 
     /// Whether the lease does not hold: another node may lead, so nothing may be accepted, confirmed or
@@ -434,6 +429,12 @@ impl Leading {
                         %vhost, %queue, total,
                         "dead letter discarded; the queue's dead-letter exchange is missing, \
                          matches no queue, or forms a cycle"
+                    );
+                }
+                Warning::Parked { vhost, queue, reason } => {
+                    tracing::warn!(
+                        %vhost, %queue, %reason,
+                        "message parked; redrive or delete it, because it does not expire"
                     );
                 }
                 Warning::QueueExpired { vhost, queue, messages } => {

@@ -49,6 +49,7 @@ impl Dispatcher {
             self.turn.begin_slice();
             self.resume_suspended(ledger);
         }
+        self.limit_parking(ledger);
         self.routing.recalls.forget_finished(&self.turn);
         self.report_advisories();
         self.queues.trim_pages();

@@ -192,6 +192,19 @@ impl Effective {
         declared.or_else(|| self.definitions().find_map(|d| d.at_least_once)).unwrap_or(false)
     }
 
+    /// Whether a declaration or a policy has set the queue's delivery limit.
+    pub(crate) fn sets_delivery_limit(&self, def: &QueueDef) -> bool {
+        let operator = self.operator.as_ref().filter(|_| !self.operator_keeps_messages);
+        let mut policies = self.policy.iter().chain(operator);
+        declared_delivery_limit(def).is_some()
+            || policies.any(|named| named.policy.definition.delivery_limit.is_some())
+    }
+
+    /// Whether messages are discarded instead of being parked.
+    pub fn discards_undeliverable(&self) -> bool {
+        self.definitions().find_map(|d| d.discards_undeliverable).unwrap_or(false)
+    }
+
     /// When messages of a queue are tried again that come back; `None` for at once.
     pub(crate) fn retry(&self, def: &QueueDef) -> Option<Retry> {
         let definitions = || self.definitions();

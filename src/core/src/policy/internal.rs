@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use isthmus_model::federation::MeshScope;
-use isthmus_model::internal::{Internal, is_direct_reply, is_link_name};
+use isthmus_model::internal::{Internal, is_direct_reply, is_link_name, parked_from};
 use isthmus_model::{QueueDef, SettingKind, Table};
 use isthmus_pattern::Pattern;
 
@@ -25,6 +25,11 @@ impl Policy {
         class: Option<Internal>,
         is_mesh_buffer: bool,
     ) -> bool {
+        if let Some(source) = parked_from(&def.name) {
+            // A pattern such as `^amq\.` is meant for temporary queues.
+            let is_broad = self.pattern.matches(&format!("amq.parkex.{source}"));
+            return is_broad || !self.fits_parking;
+        }
         is_service_queue(&def.name)
             || is_direct_reply(&def.name)
             || (is_mesh_buffer || !self.is_of_operator) && self.catches_buffer(def, class)

@@ -67,7 +67,7 @@ use crate::dedup::DedupOptions;
 use crate::policy::DedupKeys;
 
 pub use isthmus_model::internal::{
-    BRIDGE_RETRY_PREFIX, SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX, TRASH_PREFIX,
+    BRIDGE_RETRY_PREFIX, PARKED_PREFIX, SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX, TRASH_PREFIX,
 };
 
 /// Whether it is a service's queue or stream to which the default exchange does not route.
@@ -76,6 +76,7 @@ fn is_unaddressable(name: &str) -> bool {
     name.starts_with(SERVICE_STREAM_PREFIX)
         || name.starts_with(BRIDGE_RETRY_PREFIX)
         || name.starts_with(TRASH_PREFIX)
+        || name.starts_with(PARKED_PREFIX)
 }
 
 /// False for holding queues and the trash.

@@ -49,8 +49,8 @@ pub(super) struct VirtualHost {
     queues: ByText<Queue>,
     /// How many queues are listed.
     visible: usize,
-    /// How many of those are direct reply-to addresses.
-    direct_replies: usize,
+    /// How many of those are direct reply-to addresses, or hold parked messages.
+    unlimited: usize,
     /// How many bindings have a filter.
     pub(super) filters: usize,
     /// [`ShardRoutes::successors`] of all super streams. Only the leader has them.
@@ -68,7 +68,7 @@ impl VirtualHost {
             exchanges,
             queues: ByText::default(),
             visible: 0,
-            direct_replies: 0,
+            unlimited: 0,
             filters: 0,
             successors: RedBlackTreeMapSync::default(),
         }
@@ -130,7 +130,7 @@ impl VirtualHost {
     }
 
     pub(super) fn limited_queue_count(&self) -> usize {
-        self.visible - self.direct_replies
+        self.visible - self.unlimited
     }
 
     pub(super) fn set_policy_alternate(&mut self, exchange: &str, alternate: Option<&Arc<str>>) {
@@ -260,7 +260,7 @@ impl VirtualHost {
         }
         check_name(ResourceKind::Queue, &def.name, by)?;
         let name = def.name.clone();
-        self.direct_replies += usize::from(is_direct_reply(&name));
+        self.unlimited += usize::from(is_unlimited(&name));
         let entry = QueueEntry { id, def };
         self.queues.insert(name, Queue { entry, inbound: Bindings::default() });
         self.visible += usize::from(is_listed);
@@ -435,7 +435,7 @@ impl VirtualHost {
         }
         self.queues.remove(name);
         self.visible -= usize::from(is_listed(name));
-        self.direct_replies -= usize::from(is_direct_reply(name));
+        self.unlimited -= usize::from(is_unlimited(name));
         removed.queue = Some(queue.entry);
     }
 
@@ -561,4 +561,9 @@ fn check_name(kind: ResourceKind, name: &Arc<str>, by: Declarer) -> Result<(), T
 /// Refuses a name that a client cannot give to a queue.
 pub(crate) fn check_client_queue_name(name: &Arc<str>) -> Result<(), TopologyError> {
     check_name(ResourceKind::Queue, name, Declarer::Client)
+}
+
+/// Whether the limit on queues does not count this one.
+fn is_unlimited(name: &str) -> bool {
+    is_direct_reply(name) || name.starts_with(super::PARKED_PREFIX)
 }

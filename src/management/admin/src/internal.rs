@@ -18,6 +18,6 @@ pub(crate) fn purpose(def: &QueueDef) -> Option<&'static str> {
         Internal::Federation => FEDERATION,
         Internal::Mesh => MESH,
         // Operators must see them.
-        Internal::DeadLetters => return None,
+        Internal::DeadLetters | Internal::Parked => return None,
     })
 }

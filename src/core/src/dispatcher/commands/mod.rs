@@ -301,6 +301,10 @@ impl Dispatcher {
                 let result = self.declarations().use_trash(id, record);
                 self.sessions.answer(&mut self.turn, id, token, result);
             }
+            ManageOp::OpenParking { queue } => {
+                let result = self.open_parking(ledger, id, &queue);
+                self.sessions.answer_committed(&mut self.turn, id, token, result);
+            }
             ManageOp::Transfer(transfer) => self.deliverer().transfer(ledger, id, token, transfer),
             ManageOp::Set { key, value } => {
                 self.declarations().set_setting(ledger, id, token, key, value)

@@ -1,6 +1,6 @@
 //! Dropping or dead-lettering runs of messages, from the head of a queue or wherever they are.
 
-use isthmus_model::{DeathReason, Overflow, QueueId, Sequence};
+use isthmus_model::{DeathReason, Overflow, QueueId, Sequence, Time};
 
 use super::{Cause, DeadLetters};
 use crate::dispatcher::advisories::Fate;
@@ -53,10 +53,11 @@ impl DeadLetters<'_> {
         self.queues.remove_messages(self.turn, self.stats, removal);
     }
 
-    /// Whether any message of `run` is dead-lettered when it leaves its queue for this cause.
+    /// Whether any message of `run` is dead-lettered or parked when it leaves its queue for this cause.
     pub(super) fn dead_letters_any(&self, id: QueueId, run: &MessageRun, cause: Cause) -> bool {
-        self.queues.get(id).is_some_and(|queue| queue.has_target_for(cause))
-            || self.fallback_takes(id, run, cause)
+        self.queues.get(id).is_some_and(|queue| {
+            queue.has_target_for(cause) || self.parks_without_target(queue, cause, run.enqueued_at)
+        }) || self.fallback_takes(id, run, cause)
     }
 
     /// Drops or dead-letters messages that are neither ready nor checked out.
@@ -135,7 +136,10 @@ impl DeadLetters<'_> {
         let (mut at, end) = (first, first + len);
         while at < end {
             let Some(queue) = self.queues.get(id) else { return };
-            if !queue.has_target_for(cause) && !self.has_fallback(queue, cause) {
+            if !queue.has_target_for(cause)
+                && !self.has_fallback(queue, cause)
+                && !self.parks_without_target(queue, cause, Time(0))
+            {
                 return self.drop_range(id, at, end - at, cause.reason());
             }
             let Some(part) = queue.find(ledger, at, end - at) else {

@@ -22,7 +22,7 @@ const COPIED_BYTES_MAX: u64 = 512 << 20;
 
 impl DeadLetters<'_> {
     /// Moves one message to the first that takes it: its queue's dead-letter exchange, the queue that
-    /// its policy names, the fallback for JMS, or that for links.
+    /// its policy names, the fallback for JMS, that for links, or its queue's parked messages.
     pub(crate) fn dead_letter(
         &mut self,
         id: QueueId,
@@ -45,13 +45,15 @@ impl DeadLetters<'_> {
         let Some(queue) = self.queues.get(id) else { return };
         let may_hold = from != Origin::Publisher && queue.holds_unroutable(cause);
         let mut annotations = self.with_death(run, queue, reason);
-        annotations.exchange.take_if(|_| queue.prefers_expiry_queue(cause));
+        annotations
+            .exchange
+            .take_if(|_| cause == Cause::Retention || queue.prefers_expiry_queue(cause));
         let vhost = Arc::clone(&queue.vhost);
         // CC and BCC keys count unless the queue replaces the routing key.
         let record = &run.batch.records[run.record as usize];
         let keeps_keys = queue.options().dead_letter_routing_key.is_none()
             && annotations.routing_key.as_deref() == Some(run.batch.routing_key(record));
-        let keeps = self.keeps_history(id, run, reason);
+        let mut keeps = self.keeps_history(id, run, reason);
         // Each round takes a consumer then that has failed: nobody expects the message to be
         // dropped.
         let may_return = keeps.is_some() && reason == DeathReason::DeliveryLimit;
@@ -63,8 +65,8 @@ impl DeadLetters<'_> {
         if routed.is_err()
             && let Some(named) = self.route_to_named_queue(id, run, cause, &mut annotations)
         {
-            routed = Ok(Targets { queues: vec![named], ..Targets::default() });
-            if from != Origin::Log {
+            routed = named.map(Targets::of);
+            if from != Origin::Log && routed.is_ok() {
                 stored = self.stored_copy(id, run);
             }
         }
@@ -77,14 +79,23 @@ impl DeadLetters<'_> {
             && let Some(fallback) =
                 self.route_to_queue(&vhost, DEAD_LETTER_QUEUE, run, &mut annotations)
         {
-            routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
+            routed = Ok(Targets::of(fallback));
         }
         if let Err(why) = routed
             && self.link_fallback_takes(id, run, cause, why)
             && let Some(fallback) =
                 self.route_to_queue(&vhost, LINK_DEAD_LETTERS, run, &mut annotations)
         {
-            routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
+            routed = Ok(Targets::of(fallback));
+        }
+        let mut is_parked = false;
+        if let Err(why) = routed
+            && self.parks(id, run, cause, why)
+        {
+            let Some(parking) = self.route_to_parking(id, run, why, &mut annotations) else {
+                return self.hold_dead_letter(id, run, cause);
+            };
+            (routed, keeps, is_parked) = (Ok(Targets::of(parking)), None, true);
         }
         let (exit, targets) = match routed {
             Ok(targets) => (Exit::DeadLettered(reason), targets),
@@ -108,7 +119,7 @@ impl DeadLetters<'_> {
         let full = self.router().move_message(moved, targets);
         debug_assert!(full.is_empty(), "length limits do not apply to dead letters");
         if let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key)
-            && !is_delayed
+            && !(is_delayed || is_parked)
         {
             self.router().retain_moved(&vhost, exchange, key, run, &annotations);
         }

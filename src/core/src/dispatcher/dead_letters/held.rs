@@ -1,5 +1,5 @@
 //! Dead letters that wait in their source queue until they can be moved, because of
-//! `dead-letter-strategy: at-least-once` or full disks.
+//! `dead-letter-strategy: at-least-once`, full disks, or an upgrade that parking waits for.
 //!
 //! Nothing is logged for them. After a restart or failover they are ordinary messages again.
 

@@ -1,5 +1,5 @@
 //! Messages that leave a queue without being accepted: they expire, overflow or are rejected, and are
-//! dropped or dead-lettered.
+//! dropped, dead-lettered or parked.
 //!
 //! This part owns only the dead letters that a queue holds for a later attempt. [`DeadLetters`] borrows
 //! what routing needs, and no session or consumer.
@@ -14,6 +14,7 @@ mod jms;
 mod linked;
 mod mqtt;
 mod named;
+mod parking;
 mod slow_subscribers;
 
 use isthmus_model::DeathReason;
@@ -50,6 +51,8 @@ pub(crate) enum Cause {
     FullForLink,
     /// Its subscriber is beyond the `pending-message-limit`.
     SlowSubscriber,
+    /// It is older than its queue's retention period, which dead-letters nothing.
+    Retention,
 }
 
 impl From<DeathReason> for Cause {
@@ -63,6 +66,7 @@ impl Cause {
         match self {
             Cause::Plain(reason) => reason,
             Cause::Poison => DeathReason::Rejected,
+            Cause::Retention => DeathReason::Expired,
             Cause::FullWhenDue | Cause::FullForLink | Cause::SlowSubscriber => {
                 DeathReason::MaxLength
             }

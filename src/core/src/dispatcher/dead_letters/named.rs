@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
-use isthmus_model::{Annotations, DeathReason, Lifetime, QueueId, RecordFlags};
+use isthmus_model::{Annotations, DeathReason, DiscardReason, Lifetime, QueueId, RecordFlags};
 
 use super::deaths::is_cycle;
 use super::{Cause, DeadLetters};
@@ -30,7 +30,8 @@ impl Queue {
 
     /// Whether it has an exchange or a queue for messages that leave for this cause.
     pub(super) fn has_target_for(&self, cause: Cause) -> bool {
-        self.options().dead_letter_exchange.is_some() || self.dead_letter_template(cause).is_some()
+        cause != Cause::Retention && self.options().dead_letter_exchange.is_some()
+            || self.dead_letter_template(cause).is_some()
     }
 
     /// Whether poison messages are retried before they are dead-lettered.
@@ -45,7 +46,8 @@ impl Queue {
 
     /// The name of the queue for messages that leave for this cause.
     fn dead_letter_template(&self, cause: Cause) -> Option<&NameTemplate> {
-        self.dead_letter_template_in(self.policies(), cause.reason())
+        let template = self.dead_letter_template_in(self.policies(), cause.reason());
+        template.filter(|_| cause != Cause::Retention)
     }
 
     /// The same if the queue had these policies.
@@ -81,14 +83,14 @@ impl DeadLetters<'_> {
     }
 
     /// Addresses a dead letter to the queue that its policy names, and returns that queue. If that
-    /// cannot keep it, `ActiveMQ.DLQ` does.
+    /// cannot keep it, `ActiveMQ.DLQ` does. `None` if the policy names none for this message.
     pub(super) fn route_to_named_queue(
         &mut self,
         id: QueueId,
         run: &MessageRun,
         cause: Cause,
         annotations: &mut Annotations,
-    ) -> Option<QueueId> {
+    ) -> Option<Result<QueueId, DiscardReason>> {
         let queue = self.queues.get(id)?;
         let name = queue.dead_letter_template(cause)?.fill(&queue.def);
         let is_persistent = run.batch.records[run.record as usize].flags.has(RecordFlags::DURABLE);
@@ -101,7 +103,9 @@ impl DeadLetters<'_> {
             .is_none_or(|entry| entry.def.lifetime == Lifetime::Durable && !entry.def.auto_delete);
         let named = (is_permanent && is_valid_target(&name)).then_some(name.as_str());
         let mut names = named.into_iter().chain([DEAD_LETTER_QUEUE]);
-        let name = names.find(|name| !is_cycle(name, &annotations.deaths))?;
-        self.route_to_queue(&vhost, name, run, annotations)
+        let Some(name) = names.find(|name| !is_cycle(name, &annotations.deaths)) else {
+            return Some(Err(DiscardReason::DeadLetterCycle));
+        };
+        self.route_to_queue(&vhost, name, run, annotations).map(Ok)
     }
 }

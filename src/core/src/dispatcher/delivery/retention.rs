@@ -6,6 +6,7 @@ use std::time::Duration;
 use isthmus_model::{DiscardReason, QueueId, Sequence, Time};
 
 use super::Deliverer;
+use crate::dispatcher::dead_letters::Cause;
 use crate::dispatcher::queues::{Exit, IN_DOUBT, Queue};
 use crate::{Ledger, Part};
 
@@ -15,6 +16,9 @@ const LOOKED_AT_ONCE: usize = 1000;
 /// A queue is looked through once in a hundredth of the time that its messages are kept, so that one
 /// removal is for many, and at least once in this time.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The pause before another look at messages that are being parked.
+const PARKING_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the messages of a queue are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,9 @@ impl Deliverer<'_> {
         }
         let age = Duration::from_millis(ms);
         let until = Time(now.0.saturating_sub(Time::from_millis(ms).0));
+        if !self.park_old(ledger, id, until) {
+            return;
+        }
         // The queue is served again once the page is read that comes next.
         let Some(old) = self.find_old(ledger, id, looked_upto, until) else { return };
         let exit = Exit::Discarded(DiscardReason::Retention);
@@ -86,6 +93,35 @@ impl Deliverer<'_> {
         if let Some(queue) = self.queues.get_mut(id) {
             queue.rare_mut().retention = Some(retention);
         }
+    }
+
+    /// Parks the messages that have arrived until `until`, if a wrong clock may have aged them. Returns
+    /// whether none of them is left. Otherwise the queue is served again.
+    fn park_old(&mut self, ledger: &Ledger, id: QueueId, until: Time) -> bool {
+        let Some(before) = self.turn.time_before_jump else { return true };
+        if !self.dead_letters().parks_past_retention(id) {
+            return true;
+        }
+        let Some(old) = self.find_old(ledger, id, 0, until.min(before)) else { return false };
+        let Some(queue) = self.queues.get(id) else { return false };
+        let first = ledger.queue(id).and_then(|stored| stored.runs.first_from(0));
+        if first.is_none_or(|first| first >= old.end) {
+            return true;
+        }
+        // They stay in the ledger until their moves are committed, so this may look at them again.
+        let mut next = self.turn.clock.log + PARKING_PAUSE;
+        if queue.rare().is_none_or(|rare| rare.awaiting_pages.is_empty())
+            && self.queues.may_move_from(self.turn, id)
+        {
+            let park = |this: &mut Self, first, len| {
+                this.dead_letters().discard_range(ledger, id, first, len, Cause::Retention);
+            };
+            if self.remove_some_below(ledger, id, old.end, false, park).0 > 0 {
+                next = self.turn.clock.log;
+            }
+        }
+        self.queues.serve_by(id, next);
+        false
     }
 
     /// The first messages from `from` on that came until `until`; `None` if a page must be read
@@ -152,6 +188,31 @@ impl Deliverer<'_> {
         exit: Exit,
         all_at_once: bool,
     ) -> (u64, bool) {
+        let remove = |this: &mut Self, first, len| {
+            this.queues.remove_messages(this.turn, this.stats, exit.of(id, first, len));
+        };
+        let mut count = 0;
+        while (all_at_once || !self.turn.is_budget_spent())
+            && let Some(sequence) =
+                self.queues.get_mut(id).and_then(|it| it.pop_held_dead_letter(end))
+        {
+            self.turn.budget.add_steps(1);
+            count += 1;
+            remove(self, sequence, 1);
+        }
+        let (others, is_all) = self.remove_some_below(ledger, id, end, all_at_once, remove);
+        (count + others, is_all)
+    }
+
+    /// The same without held dead letters. `remove` gets each range once it has no state any more.
+    fn remove_some_below(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        end: Sequence,
+        all_at_once: bool,
+        remove: impl Fn(&mut Self, Sequence, u64),
+    ) -> (u64, bool) {
         let (mut count, mut hidden_from) = (0, 0);
         loop {
             if self.turn.is_budget_spent() && !all_at_once {
@@ -166,16 +227,7 @@ impl Deliverer<'_> {
                 queue.ready.take(range.priority, part.len());
                 queue.ready_bytes -= part.body_bytes();
                 count += part.len();
-                self.queues.remove_messages(
-                    self.turn,
-                    self.stats,
-                    exit.of(id, range.first, part.len()),
-                );
-                continue;
-            }
-            if let Some(sequence) = queue.pop_held_dead_letter(end) {
-                count += 1;
-                self.queues.remove_messages(self.turn, self.stats, exit.of(id, sequence, 1));
+                remove(self, range.first, part.len());
                 continue;
             }
             let leased = queue.leased_if_any();
@@ -192,7 +244,7 @@ impl Deliverer<'_> {
             });
             if let Some(run) = hidden {
                 count += run.len;
-                self.queues.remove_messages(self.turn, self.stats, exit.of(id, run.first, run.len));
+                remove(self, run.first, run.len);
                 continue;
             }
             let checkouts = queue.checkouts.as_mut();
@@ -203,11 +255,7 @@ impl Deliverer<'_> {
             let Some(held) = held else { return (count, true) };
             count += u64::from(held.len);
             self.consumer_manager().refund_credit(id, &held);
-            self.queues.remove_messages(
-                self.turn,
-                self.stats,
-                exit.of(id, held.first, u64::from(held.len)),
-            );
+            remove(self, held.first, held.len.into());
         }
     }
 }

@@ -310,7 +310,10 @@ impl Deliverer<'_> {
                 self.requeue_counted(ledger, id, from, alike, how);
                 continue;
             }
-            if !queue.has_dead_letter_target() && !queue.retries_poison() {
+            if !queue.has_dead_letter_target()
+                && !queue.retries_poison()
+                && !queue.has_default_delivery_limit()
+            {
                 let undeliverable = &mut queue.rare_mut().undeliverable;
                 *undeliverable += alike;
                 let total = *undeliverable;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::internal::ERROR_HEADER;
 use isthmus_model::{
     Annotations, Command, CommandError, IdMap, ManageOp, QueueId, Reply, Sequence, SessionId, Time,
     Token, Transfer,
@@ -14,6 +15,7 @@ use super::Deliverer;
 use crate::dispatcher::queues::{Exit, Need};
 use crate::dispatcher::routing::{Arrival, Move, Origin, Targets};
 use crate::dispatcher::sessions::{Request, ResumeOn};
+use crate::topology::is_service_queue;
 use crate::{Ledger, MessageRun, Part};
 
 /// Bytes of messages that one request may write to the log anew. What is moved within the log is
@@ -103,9 +105,16 @@ impl Deliverer<'_> {
         if !transfer.copies {
             self.check_in(from, transfer);
         }
+        // The reason no longer holds. Services remove it themselves.
+        let is_unparked = transfer.redrives
+            && self.queues.get(from).is_some_and(|queue| queue.is_parking())
+            && !is_service_queue(&to_name);
         let mut count = 0;
         for (origin, run) in runs {
             let mut annotations = annotations_in(&to_name, &run);
+            if is_unparked {
+                annotations.headers.0.retain(|(name, _)| name != ERROR_HEADER);
+            }
             if transfer.redrives {
                 // The message ID is derived from it, so it must change with each redrive.
                 let earliest = Time(annotations.redriven_at.map_or(0, |last| last.0 + 1));
@@ -116,7 +125,6 @@ impl Deliverer<'_> {
             for at in 0..run.len {
                 let (first, record) = (run.first + u64::from(at), run.record + at);
                 let run = &MessageRun { first, record, len: 1, ..run.clone() };
-                let targets = Targets { queues: vec![to], ..Targets::default() };
                 let moved = Move {
                     queue: from,
                     run,
@@ -126,7 +134,7 @@ impl Deliverer<'_> {
                     annotations,
                     keeps: None,
                 };
-                let full = self.router().move_message(moved, targets);
+                let full = self.router().move_message(moved, Targets::of(to));
                 assert!(full.is_empty(), "the room for all messages was checked");
                 count += 1;
             }

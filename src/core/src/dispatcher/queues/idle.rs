@@ -11,6 +11,9 @@ use isthmus_model::{Lifetime, QueueId, Sequence, Time};
 use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
 
+/// For how long a queue for parked messages stays empty before it is deleted.
+const PARKING_IDLE_TIME: Duration = Duration::from_secs(60);
+
 /// The state of a queue at the last look.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
@@ -23,6 +26,9 @@ pub(crate) struct Idle {
 
 impl Queue {
     fn expires_when_empty(&self) -> Option<Duration> {
+        if self.is_parking() {
+            return Some(PARKING_IDLE_TIME);
+        }
         let ms = self.policies().definition()?.expires_when_empty_ms?;
         let is_exempt = matches!(self.def.lifetime, Lifetime::Exclusive(_))
             // Only its client ends a durable subscription.

@@ -26,6 +26,7 @@ mod link_wait;
 mod messages;
 mod moves;
 mod pages;
+mod parking;
 mod pollers;
 mod priorities;
 mod queue;
@@ -47,6 +48,7 @@ use self::agenda::Agenda;
 use self::annotations::Annotating;
 use self::attributes::is_dying;
 use self::pages::Pages;
+use self::parking::Parking;
 use self::timers::Timers;
 use crate::Ledger;
 use crate::dedup::DedupScope;
@@ -66,6 +68,7 @@ pub(crate) use self::hidden::{IN_DOUBT, TIMED_OUT};
 pub(crate) use self::keys::Keys;
 pub(crate) use self::leased::Attempt;
 pub(crate) use self::pages::Need;
+pub use self::parking::Parked;
 pub(crate) use self::queue::{Expiry, Queue, Requeue};
 pub(crate) use self::ranges::Ranges;
 pub(crate) use self::ready::Range;
@@ -82,6 +85,7 @@ pub(crate) struct Queues {
     /// Queues that have not read all deduplication keys of their backlog.
     reading_keys: BTreeSet<QueueId>,
     annotating: Annotating,
+    parking: Parking,
     pub(crate) pages: Pages,
 }
 
@@ -94,6 +98,7 @@ impl Queues {
             movers: BTreeSet::new(),
             reading_keys: BTreeSet::new(),
             annotating: Annotating::default(),
+            parking: Parking::default(),
             pages: Pages::new(page_bytes_max),
         }
     }
@@ -129,11 +134,13 @@ impl Queues {
     }
 
     pub(crate) fn insert(&mut self, queue: Queue) {
+        self.parking.queues.extend(queue.is_parking().then_some(queue.id));
         self.table.insert(queue.id, Box::new(queue));
     }
 
     pub(crate) fn remove(&mut self, id: QueueId) -> Option<Box<Queue>> {
         self.reading_keys.remove(&id);
+        self.parking.queues.remove(&id);
         self.table.remove(&id)
     }
 

@@ -18,6 +18,10 @@ impl Queues {
         let Some(queue) = self.table.get(&id) else { return outcome };
         let is_last_stop = &*queue.def.name == DEAD_LETTER_QUEUE && !queue.has_dead_letter_target();
         match failure {
+            Failure::Declined { .. } if queue.has_dead_letter_target() => Outcome::Reject,
+            Failure::Declined { delivery_failed } => {
+                Outcome::Modify { delivery_failed, undeliverable_here: true }
+            }
             Failure::Undeliverable { delivery_failed } if is_last_stop => {
                 Outcome::Modify { delivery_failed, undeliverable_here: true }
             }

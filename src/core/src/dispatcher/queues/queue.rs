@@ -5,7 +5,7 @@ mod consumers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isthmus_model::internal::{Internal, TRASH_PREFIX};
+use isthmus_model::internal::{Internal, PARKED_PREFIX, TRASH_PREFIX};
 use isthmus_model::{
     Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId, SharedFilter,
     Table, Time,
@@ -184,6 +184,10 @@ pub(crate) struct RareState {
     pub(crate) attributes: Option<Arc<Table>>,
     /// See [`PAUSED`](super::PAUSED).
     pub(super) is_paused: bool,
+    /// Whether it holds the parked messages of another queue.
+    pub(super) is_parking: bool,
+    /// See [`Queue::has_parked_too_much`].
+    pub(super) has_parked_too_much: bool,
     /// Whether it is an item of the trash.
     is_trash: bool,
     /// The record of that item. In any other queue, the record of the item that it becomes when its
@@ -219,12 +223,15 @@ impl Queue {
     pub(crate) fn new(vhost: &Arc<str>, def: Arc<QueueDef>, id: QueueId, turn: &Turn) -> Queue {
         let stream = def.is_stream().then(|| Stream::new(&def));
         let is_trash = def.name.starts_with(TRASH_PREFIX);
-        let rare = (stream.is_some() || is_trash).then(|| {
-            Box::new(RareState { stream: stream.map(Box::new), is_trash, ..RareState::default() })
+        let is_parking = def.name.starts_with(PARKED_PREFIX);
+        let rare = (stream.is_some() || is_trash || is_parking).then(|| {
+            let stream = stream.map(Box::new);
+            Box::new(RareState { stream, is_trash, is_parking, ..RareState::default() })
         });
         let delays = Delays::of(&def, turn.options.encodings).map(Box::new);
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
         let is_on_the_way = delays.is_some()
+            || is_parking
             || matches!(
                 Internal::guess(&def),
                 Some(Internal::Sns | Internal::Bridge | Internal::Federation | Internal::Mesh)

@@ -161,7 +161,9 @@ impl Router<'_> {
             LengthLimit::UnlessAtLeastOnce => !queue.rare().is_some_and(|rare| rare.at_least_once),
         };
         if is_limited && queue.may_refuse() {
-            len = queue.room_for(batch, record, len);
+            // Moves add nothing to the disk, and a redrive is how parked messages get fewer.
+            let fills_disk = rules.disk_space == DiskSpace::Alarm && queue.has_parked_too_much();
+            len = if fills_disk { 0 } else { queue.room_for(batch, record, len) };
         }
         if len == 0 {
             return Admission::Full;
@@ -266,11 +268,14 @@ impl Queue {
         self.pending_bytes -= bytes;
     }
 
-    /// Whether it is a closed shard, or has limits and refuses messages beyond them.
+    /// Whether it is a closed shard, has parked too much, or has limits and refuses messages beyond
+    /// them.
     pub(crate) fn may_refuse(&self) -> bool {
         let options = self.options();
         let is_limited = options.length_max.is_some() || options.bytes_max.is_some();
-        self.is_closed() || is_limited && options.overflow != Overflow::DropHead
+        self.is_closed()
+            || self.has_parked_too_much()
+            || is_limited && options.overflow != Overflow::DropHead
     }
 
     /// How many of `len` messages fit.

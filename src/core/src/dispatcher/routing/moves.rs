@@ -35,6 +35,13 @@ pub(crate) struct Targets {
     pub(crate) marks: QueueAnnotations,
 }
 
+impl Targets {
+    /// One queue that no binding leads to.
+    pub(crate) fn of(queue: QueueId) -> Targets {
+        Targets { queues: vec![queue], ..Targets::default() }
+    }
+}
+
 /// One message that goes from a queue to others.
 pub(crate) struct Move<'a> {
     pub(crate) queue: QueueId,

@@ -10,7 +10,7 @@ use super::{Arrival, Route, Router};
 use crate::dispatcher::queues::Queue;
 
 fn may_refuse(queue: &Queue) -> bool {
-    queue.options().overflow != Overflow::DropHead
+    queue.options().overflow != Overflow::DropHead || queue.has_parked_too_much()
 }
 
 impl Router<'_> {

@@ -127,6 +127,15 @@ pub enum Warning {
         /// Dead letters of this queue that were discarded since the term began.
         total: u64,
     },
+    /// A queue that had no parked messages has parked one.
+    Parked {
+        /// The queue's virtual host.
+        vhost: Arc<str>,
+        /// Its name.
+        queue: Arc<str>,
+        /// Why.
+        reason: String,
+    },
     /// A durable queue of an application has expired with messages in it.
     QueueExpired {
         /// Its virtual host.

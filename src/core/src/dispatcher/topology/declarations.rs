@@ -273,7 +273,7 @@ impl Declarations<'_> {
         })))
     }
 
-    fn queue_reply(&self, id: QueueId, name: Arc<str>, is_new: bool) -> Reply {
+    pub(crate) fn queue_reply(&self, id: QueueId, name: Arc<str>, is_new: bool) -> Reply {
         let queue = self.queues.get(id);
         Reply::Queue {
             name,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::internal::parking_queue;
 use isthmus_model::{
     BindingDef, CommandError, Destination, Lifetime, QueueId, Reply, SessionId, Table, Time,
     TopologyChange,
@@ -10,6 +11,7 @@ use isthmus_model::{
 
 use super::{DECLARATION_BYTES, Declarations, Definition, TopologyEditor};
 use crate::Fact;
+use crate::dispatcher::queues::Queue;
 use crate::dispatcher::turn::Effect;
 use crate::policy::is_quorum;
 use crate::topology::{Removed, TopologyError, holding_queue};
@@ -200,8 +202,27 @@ impl Declarations<'_> {
         }
         self.catalog.note_messages(queue, messages + queue.unacked());
         self.mark_for_trash(session, id);
+        self.delete_parked(id);
         self.topology_editor().remove_queue(id);
         Ok(Reply::Messages(messages))
+    }
+
+    /// The queue with the parked messages of `queue`.
+    fn parking_of(&self, queue: &Queue) -> Option<&Queue> {
+        let name = self.queues.has_parking().then(|| parking_queue(&queue.def.name))?;
+        self.queues.get(self.catalog.topology.queue(&queue.vhost, &name).ok()?.id)
+    }
+
+    /// Parked messages share a requested deletion of their queue, and its use of the trash. They
+    /// outlive a queue that only expires or loses its clients.
+    fn delete_parked(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get(id) else { return };
+        let record = queue.rare().and_then(|rare| rare.trash_record.clone());
+        let Some(parking) = self.parking_of(queue).map(|parking| parking.id) else { return };
+        if let Some(queue) = self.queues.get_mut(parking).filter(|it| it.waiting().0 > 0) {
+            queue.rare_mut().trash_record = record;
+        }
+        self.topology_editor().remove_queue(parking);
     }
 
     /// Deletes a queue that existed for its consumers or for persistent sessions, and has neither any more.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::internal::parking_queue;
 use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
 
 use super::{DECLARATION_BYTES, TopologyEditor};
@@ -124,6 +125,22 @@ impl TopologyEditor<'_> {
         self.queues.make_sticky(self.turn, id);
         self.bind_virtual_topic(id, false);
         Some(id)
+    }
+
+    /// The queue for the parked messages of `source`, and whether it is new.
+    pub(crate) fn ensure_parking_queue(
+        &mut self,
+        vhost: &Arc<str>,
+        source: &str,
+    ) -> Option<(QueueId, bool)> {
+        let name = parking_queue(source);
+        if let Ok(entry) = self.catalog.topology.queue(vhost, &name) {
+            return Some((entry.id, false));
+        }
+        let (id, def) = (self.catalog.next_queue, Arc::new(durable_queue(&name)));
+        self.catalog.topology.declare_system_queue(vhost, Arc::clone(&def), id).ok()?;
+        self.add_queue(vhost, def);
+        Some((id, true))
     }
 
     /// Creates a queue again that `expires-when-empty` may have deleted while a message for it was

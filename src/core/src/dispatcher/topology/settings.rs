@@ -37,7 +37,7 @@ impl Declarations<'_> {
         key: SettingKey,
         value: Option<Arc<Table>>,
     ) {
-        let result = self.check_setting(&key, value.as_deref()).map(|()| {
+        let result = self.check_setting(ledger, &key, value.as_deref()).map(|()| {
             let is_policy = matches!(key.kind, SettingKind::Policy | SettingKind::OperatorPolicy);
             if key.kind == SettingKind::Topic && value.is_none() {
                 self.stats.forget_topic(&key);
@@ -56,7 +56,12 @@ impl Declarations<'_> {
         self.sessions.answer_committed(self.turn, session, token, result);
     }
 
-    fn check_setting(&self, key: &SettingKey, value: Option<&Table>) -> Result<(), CommandError> {
+    fn check_setting(
+        &self,
+        ledger: &Ledger,
+        key: &SettingKey,
+        value: Option<&Table>,
+    ) -> Result<(), CommandError> {
         if key.kind.is_of_vhost() && !self.catalog.has_vhost(&key.vhost) {
             return Err(CommandError::NotFound(format!("vhost '{}' not found", key.vhost)));
         }
@@ -76,6 +81,9 @@ impl Declarations<'_> {
                 let policy = Policy::check_stream_keys(value)
                     .and_then(|()| Policy::parse(key.kind, value))
                     .map_err(|error| CommandError::Invalid(error.to_string()))?;
+                if policy.definition().discards_undeliverable.is_some() {
+                    ledger.formats().check_newest("the policy key 'undeliverable'")?;
+                }
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),

@@ -58,6 +58,8 @@ pub(crate) struct Turn {
     pub(crate) holds_fan_outs: bool,
     /// Whether a stream has been kept beyond its retention in this term.
     pub(crate) has_deferred_retention: bool,
+    /// Messages that arrived by then may have been aged by a wrong clock.
+    pub(crate) time_before_jump: Option<Time>,
 }
 
 impl Turn {
@@ -79,6 +81,7 @@ impl Turn {
             holds_moves: false,
             holds_fan_outs: false,
             has_deferred_retention: false,
+            time_before_jump: ledger.time_before_jump(),
         }
     }
 

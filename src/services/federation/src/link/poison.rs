@@ -32,7 +32,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 pub(super) fn dead_letter<'d>(message: Message<'d>, reason: &str) -> Message<'d> {
     let mut annotations = message.annotations.map(Arc::unwrap_or_clone).unwrap_or_default();
     annotations.headers.merge(&table_of([
-        ("x-isthmus-error", text(reason)),
+        (isthmus_model::internal::ERROR_HEADER, text(reason)),
         ("x-isthmus-exchange", text(&message.exchange)),
         ("x-isthmus-routing-key", text(&message.routing_key)),
     ]));
