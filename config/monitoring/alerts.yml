@@ -444,6 +444,12 @@ groups:
         annotations:
           summary: "Data streams with a consumer that is falling behind: {{ $value }}"
           description: *details
+      - alert: IsthmusMessagesParked
+        expr: isthmus_findings{kind="parked", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Queues, subscriptions and bridges with parked messages: {{ $value }}"
+          description: *details
       - alert: IsthmusDeadLetters
         expr: isthmus_findings{kind="dead_letters", severity!="note"} > 0
         for: 5m

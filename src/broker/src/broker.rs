@@ -152,6 +152,8 @@ pub struct Stats {
     pub retained: Size,
     /// Scheduled messages.
     pub scheduled: u64,
+    /// Parked messages.
+    pub parked: u64,
     /// Connections that have a persistent session open.
     pub sessions_open: usize,
     /// Persistent sessions that are kept for clients that are away.
@@ -782,6 +784,7 @@ impl Broker {
                 consumers: dispatcher.consumer_count(),
                 retained: dispatcher.retained().size(),
                 scheduled: dispatcher.scheduled_count(),
+                parked: dispatcher.parked().map(|parked| parked.messages).sum(),
                 sessions_open: dispatcher.open_clients(),
                 sessions_kept: dispatcher.kept_clients(),
                 log_entries: engine.entries_proposed(),

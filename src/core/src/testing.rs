@@ -40,6 +40,8 @@ pub(crate) enum Fault {
     UnorderedWaiters,
     /// An operator's deletions count as acknowledgements.
     UncountedDeletions,
+    /// What the broker gives up on is discarded.
+    NoParking,
     /// After a failover, a new TTL policy expires the existing backlog.
     UnloggedPolicyTtl,
 }

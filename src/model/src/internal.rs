@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::federation::{FEDERATION, MESH, purpose};
-use crate::{JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Value};
+use crate::{Action, JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Value};
 
 /// The prefix of the queues of an MQTT client's subscriptions.
 pub const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
@@ -181,6 +181,12 @@ pub fn parking_queue(source: &str) -> Arc<str> {
 /// The queue whose parked messages the queue `name` holds.
 pub fn parked_from(name: &str) -> Option<&str> {
     name.strip_prefix(PARKED_PREFIX)
+}
+
+/// The name by which permissions for a queue are checked. Parked messages have those of their source,
+/// but only the broker adds to them.
+pub fn permission_name(queue: &str, action: Action) -> &str {
+    parked_from(queue).filter(|_| action != Action::Write).unwrap_or(queue)
 }
 
 /// Whether a queue is the direct reply-to address of an AMQP 0-9-1 channel, which is no queue in

@@ -148,6 +148,19 @@ def test_modified_with_every_flag(
     assert (again.annotations["x-why"], again.annotations["x-kept"]) == (["a", 1], 1)
 
 
+def test_undeliverable_here_keeps_a_message_without_a_dead_letter_target(
+    client: Client, name: str
+) -> None:
+    address = f"/queues/{name}"
+    assert client.manage("PUT", address, {})[0] == 201
+    client.put(address, Message("m", durable=True))
+    link = client.receiver(address, 1)
+    client.settle(client.receive(link), "modified", failed=True, undeliverable=True)
+    client.sync()
+    assert client.drain(link) == []
+    assert client.bodies(client.receiver(address)) == ["m"]
+
+
 def test_released_counts_nothing_and_rejected_dead_letters(client: Client, name: str) -> None:
     dead = dead_lettering(client, name)
     client.put(name, Message("m", ttl=600))

@@ -197,6 +197,7 @@ def test_a_single_broker_returns_to_the_right_time(tmp_path: Path) -> None:
             broker.start()
             assert "nothing was changed" in clock(broker, "correct")
             assert peek(broker, "orders") == [b"kept"]
+            assert peek(broker, "amq.parked.orders") == [b"expires during downtime"]
             records = ask(broker, "GET", "streams/%2F/events/messages?from=first").json["messages"]
             assert [days_ahead(one["appended_at"]) for one in records] == [-5, 0, 0]
             assert first_event_since(broker, after_s - DAY_S) == b"ahead"

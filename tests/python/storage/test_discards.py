@@ -57,6 +57,8 @@ def test_queues_and_exchanges(own_isthmus, publisher):
         "queue_deleted": {},
         "queue_expired": {},
     }
+    discard = {"pattern": "^dead_letter", "definition": {"undeliverable": "discard"}}
+    api(own_isthmus, "PUT", "policies/%2F/discard", discard)
     for queue, arguments in queues.items():
         publisher.queue_declare(queue, durable=True, arguments=arguments)
         publisher.basic_publish("", queue, b"m", PERSISTENT)

@@ -159,6 +159,9 @@ pub struct BrowsedMessage {
     pub protocol: String,
     /// Its dead-letter history, most recent first.
     pub deaths: Vec<MessageDeath>,
+    /// Why the broker has parked or dead-lettered it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lossy_values: Vec<LossyValue>,
     #[serde(skip_serializing_if = "Option::is_none")]

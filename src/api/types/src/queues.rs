@@ -107,6 +107,9 @@ pub struct QueueDetails {
     /// The first 100 queues whose dead letters it receives.
     pub dead_letter_sources: Vec<String>,
     pub dead_letter_source_count: usize,
+    /// Absent if it has no parked messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parked: Option<ParkedMessages>,
     /// Absent for exclusive queues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_delayed: Option<u64>,
@@ -133,6 +136,16 @@ pub struct QueueDetails {
     pub exclusive_consumer_tag: Option<String>,
     pub single_active_consumer_tag: Option<String>,
     pub consumer_details: Vec<Consumer>,
+}
+
+/// The messages that the broker has given up on, and keeps for an operator.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ParkedMessages {
+    /// The queue in which they can be browsed, redriven and deleted.
+    pub queue: String,
+    pub messages: u64,
+    /// Whether their source refuses new messages, because they would set off the disk alarm.
+    pub refuses_publishers: bool,
 }
 
 /// The connection that owns an exclusive queue; empty if it has closed.

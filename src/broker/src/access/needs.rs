@@ -12,7 +12,7 @@ use isthmus_contract::{Command, Recall};
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::advisory::TOPIC_EXCHANGE;
 use isthmus_model::binding::MARK;
-use isthmus_model::internal::{GENERATED_PREFIX, parked_from};
+use isthmus_model::internal::{GENERATED_PREFIX, permission_name};
 use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef,
@@ -136,8 +136,7 @@ fn check_offset(access: &mut dyn Access, stream: &str, name: &str) -> Result<(),
 
 /// Whether `action` may be done to a queue that is not the session's own.
 fn check_named(access: &mut dyn Access, action: Action, queue: &str) -> Result<(), Denied> {
-    // Parked messages have the permissions of their source, and only the broker adds to them.
-    let queue = parked_from(queue).filter(|_| action != Action::Write).unwrap_or(queue);
+    let queue = permission_name(queue, action);
     if is_service_queue(queue) && !access.is_broker() {
         let owner = if queue.starts_with(SERVICE_QUEUE_PREFIX) { "SNS" } else { "the broker" };
         let text = format!("queue '{queue}' belongs to {owner}; clients cannot use it");

@@ -48,6 +48,7 @@ fn state(FoundMessage { state, holder, visible_at, message, .. }: &FoundMessage)
     text.extend(holder.iter().map(|it| format!(", delivered {}", relative_time(it.since))));
     text.extend(visible_at.map(|ms| format!(", ready {}", relative_time(ms))));
     text.extend(message.deaths.first().map(|it| format!(", {} in {}", it.reason, it.queue)));
+    text.extend(message.error.iter().map(|error| format!(": {error}")));
     text
 }
 

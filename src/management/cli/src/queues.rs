@@ -93,7 +93,7 @@ enum QueuesCommand {
     Receive(ReceiveArgs),
     /// Delete a message that was received
     DeleteMessage(DeleteMessageArgs),
-    /// Return dead letters to the queues, bridges or subscriptions that they came from
+    /// Return dead letters or parked messages to the queues, bridges or subscriptions that they came from
     Redrive(RedriveArgs),
     /// Move messages to another queue, up to its length limit
     #[command(mut_arg("to", |to| to.required(true).help("The queue that gets them")))]
@@ -229,10 +229,11 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
 }
 
 /// What is deleted with a queue, as the end of a sentence.
-fn contents(QueueDetails { queue, messages_delayed, .. }: &QueueDetails) -> String {
+fn contents(QueueDetails { queue, messages_delayed, parked, .. }: &QueueDetails) -> String {
     let counts = [
         (queue.lengths.messages, "message"),
         (messages_delayed.unwrap_or(0), "delayed message"),
+        (parked.as_ref().map_or(0, |parked| parked.messages), "parked message"),
         (queue.consumers.into(), "consumer"),
     ];
     let present = counts.into_iter().filter(|(count, _)| *count > 0);

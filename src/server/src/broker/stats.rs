@@ -65,6 +65,7 @@ impl Broker {
             stream_trimmed_total: counters.stream_trimmed,
             stream_missed_total: counters.stream_missed,
             scheduled_messages: stats.scheduled,
+            parked_messages: stats.parked,
             retained_messages: stats.retained.messages,
             retained_bytes: stats.retained.bytes,
             is_paused_after_restore: RestorePause::of(&self.broker.settings().borrow()).is_some(),

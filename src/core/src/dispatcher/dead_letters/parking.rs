@@ -36,6 +36,10 @@ impl Queue {
 impl DeadLetters<'_> {
     /// Whether no policy asks for discarding what would be parked from the queue `source`.
     fn may_park(&self, vhost: &str, source: &str) -> bool {
+        #[cfg(test)]
+        if crate::testing::Fault::NoParking.is_planted() {
+            return false;
+        }
         let (policies, topology) = (self.catalog.policies(), self.catalog.topology());
         let queue = topology.queue(vhost, source).ok().and_then(|entry| self.queues.get(entry.id));
         policies.is_empty(vhost)

@@ -11,15 +11,10 @@ use isthmus_model::{QueueId, Time};
 use super::{Queue, Queues};
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+use crate::dispatcher::turn::margin_for;
 
 /// How often parked messages are compared with the free disk space.
 const PERIOD: Duration = Duration::from_millis(250);
-
-/// Reports of free space are late, but the fastest publishers write less than this meanwhile.
-const MARGIN_BYTES_MAX: u64 = 4 << 30;
-
-/// Fewer parked bytes are never the cause of a full disk.
-const CAUSE_BYTES_MIN: u64 = 1 << 20;
 
 /// The queues that hold parked messages.
 #[derive(Debug, Default)]
@@ -56,6 +51,17 @@ impl Queue {
     pub(crate) fn has_parked_too_much(&self) -> bool {
         self.rare().is_some_and(|rare| rare.has_parked_too_much)
     }
+
+    /// The parked messages that it holds, if there are any.
+    pub(crate) fn parked(&self) -> Option<Parked> {
+        let messages = self.waiting().0 + self.unacked();
+        (self.is_parking() && messages > 0).then(|| Parked {
+            vhost: Arc::clone(&self.vhost),
+            queue: Arc::clone(&self.def.name),
+            messages,
+            refuses_publishers: self.has_parked_too_much(),
+        })
+    }
 }
 
 impl Queues {
@@ -79,8 +85,7 @@ impl Queues {
 /// together, so a queue with a few parked messages does not pay for one with many.
 fn too_large(sizes: &[(QueueId, u64)], headroom: u64) -> impl Iterator<Item = QueueId> {
     let total: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
-    // The margin grows with the total, so that it suits a volume of any size.
-    let is_short = total >= CAUSE_BYTES_MIN && headroom < (total / 2).min(MARGIN_BYTES_MAX);
+    let is_short = headroom < margin_for(total);
     let share = headroom / 2 / sizes.len().max(1) as u64;
     sizes.iter().filter(move |(_, bytes)| is_short && *bytes > share).map(|(id, _)| *id)
 }
@@ -102,7 +107,7 @@ impl Dispatcher {
         let next_check = self.turn.clock.monotonic + PERIOD;
         self.queues.parking.next_check = next_check;
         let mut refusing = Vec::new();
-        if let Some(headroom) = self.turn.disk_headroom().filter(|it| *it < MARGIN_BYTES_MAX) {
+        if let Some(headroom) = self.turn.disk_headroom().filter(|it| *it < margin_for(u64::MAX)) {
             let size = |id: &QueueId| Some((*id, ledger.queue(*id)?.stored_bytes()));
             let sizes = Vec::from_iter(self.queues.parking.queues.iter().filter_map(size));
             for queue in too_large(&sizes, headroom).filter_map(|id| self.queues.get(id)) {
@@ -119,16 +124,14 @@ impl Dispatcher {
         self.queues.set_refusing(refusing);
     }
 
-    /// The queues that have parked messages.
-    pub fn parked(&self) -> Vec<Parked> {
-        let queues = self.queues.parking.queues.iter().filter_map(|id| self.queues.get(*id));
-        let parked = queues.map(|queue| Parked {
-            vhost: Arc::clone(&queue.vhost),
-            queue: Arc::clone(&queue.def.name),
-            messages: queue.ready.len() + queue.unacked(),
-            refuses_publishers: queue.has_parked_too_much(),
-        });
-        parked.filter(|it| it.messages > 0).collect()
+    /// The queues that hold parked messages now.
+    pub fn parked(&self) -> impl Iterator<Item = Parked> {
+        self.queues.parking.queues.iter().filter_map(|id| self.queues.get(*id)?.parked())
+    }
+
+    /// The one of them with this name.
+    pub fn parked_in(&self, vhost: &str, name: &str) -> Option<Parked> {
+        self.queues.get(self.catalog.topology().queue(vhost, name).ok()?.id)?.parked()
     }
 }
 

@@ -64,9 +64,10 @@ fn rejected_message_without_dead_letter_exchange_is_dropped() {
     let got = rig.got("anna");
     rig.settle("anna", Outcome::Reject, &got);
     rig.run();
-    assert_eq!(rig.dispatcher.counters().dropped, 3);
+    assert_eq!(rig.dispatcher.counters().dropped, 1);
     rig.crash();
     assert_eq!((rig.counts("q"), rig.counts("r")), ((0, 0), (0, 0)));
+    assert_eq!(rig.drain("amq.parked.r"), ["b", "c"], "their queue asked to keep them");
 }
 
 #[test]
@@ -384,7 +385,7 @@ fn lost_connection_is_cleared_away_while_memory_is_short() {
 }
 
 #[test]
-fn dead_letter_cycle_drops_the_message() {
+fn dead_letter_cycle_parks_the_message() {
     let mut rig = Rig::new();
     rig.open("anna");
     for (name, to) in [("one", "two"), ("two", "one")] {
@@ -400,7 +401,8 @@ fn dead_letter_cycle_drops_the_message() {
     }
     assert_eq!((rig.counts("one"), rig.counts("two")), ((0, 0), (0, 0)));
     let counters = rig.dispatcher.counters();
-    assert_eq!((counters.dead_lettered, counters.dropped), (2, 2));
+    assert_eq!((counters.dead_lettered, counters.dropped), (4, 0));
+    assert_eq!(rig.drain("amq.parked.two"), ["a", "b"]);
 }
 
 #[test]

@@ -32,6 +32,7 @@ mod limits;
 mod model;
 mod order;
 mod pages;
+mod parking;
 mod pausing;
 mod policies;
 mod priority;

@@ -242,7 +242,7 @@ impl Rig {
     fn begin_term(&mut self) {
         let term = self.ledger.term() + 1;
         let facts = self.ledger.term_facts(term, self.options.salt(term), crate::FORMAT_NEWEST);
-        let payload = encoded(&LogEntry { time: self.clock.log, facts });
+        let payload = encoded(&self.ledger.first_entry(facts, self.clock.log));
         self.apply(payload);
         self.dispatcher = Dispatcher::new(self.options, &self.ledger, self.clock);
     }

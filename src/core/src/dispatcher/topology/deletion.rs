@@ -197,7 +197,7 @@ impl Declarations<'_> {
             return refused("in use");
         }
         let (messages, _) = queue.size();
-        if is_alive && if_empty && messages > 0 {
+        if is_alive && if_empty && (messages > 0 || self.has_parked(queue)) {
             return refused("is not empty");
         }
         self.catalog.note_messages(queue, messages + queue.unacked());
@@ -213,13 +213,17 @@ impl Declarations<'_> {
         self.queues.get(self.catalog.topology.queue(&queue.vhost, &name).ok()?.id)
     }
 
+    fn has_parked(&self, queue: &Queue) -> bool {
+        self.parking_of(queue).is_some_and(|parking| parking.parked().is_some())
+    }
+
     /// Parked messages share a requested deletion of their queue, and its use of the trash. They
     /// outlive a queue that only expires or loses its clients.
     fn delete_parked(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get(id) else { return };
         let record = queue.rare().and_then(|rare| rare.trash_record.clone());
         let Some(parking) = self.parking_of(queue).map(|parking| parking.id) else { return };
-        if let Some(queue) = self.queues.get_mut(parking).filter(|it| it.waiting().0 > 0) {
+        if let Some(queue) = self.queues.get_mut(parking).filter(|it| it.parked().is_some()) {
             queue.rare_mut().trash_record = record;
         }
         self.topology_editor().remove_queue(parking);
@@ -314,7 +318,7 @@ impl Declarations<'_> {
                 }
                 let queue = self.queues.get(entry.id)?;
                 let is_refused = (*if_unused && !queue.consumers.is_empty())
-                    || (*if_empty && !queue.ready.is_empty());
+                    || (*if_empty && (!queue.ready.is_empty() || self.has_parked(queue)));
                 (!is_refused || self.catalog.dying.contains(&entry.id))
                     .then(|| Destination::Queue(Arc::clone(&entry.def.name)))
             }

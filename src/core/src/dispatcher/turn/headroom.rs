@@ -24,11 +24,15 @@ pub(super) struct Headroom {
 impl Headroom {
     fn is_short(&self, held_bytes: u64) -> bool {
         let filled_bytes = self.load_bytes.saturating_add(self.unpaged_bytes);
-        let is_cause = held_bytes >= CAUSE_BYTES_MIN.max(filled_bytes / CAUSE_PARTS);
-        // The margin grows with the backlogs, so that it suits a volume of any size.
-        let margin_bytes = (held_bytes / 2).min(MARGIN_BYTES_MAX);
-        is_cause && self.bytes.is_some_and(|bytes| bytes < margin_bytes)
+        held_bytes >= filled_bytes / CAUSE_PARTS
+            && self.bytes.is_some_and(|bytes| bytes < margin_for(held_bytes))
     }
+}
+
+/// The headroom below which backlogs of this size must stop growing. It grows with them, so that it
+/// suits a volume of any size.
+pub(crate) fn margin_for(held_bytes: u64) -> u64 {
+    if held_bytes < CAUSE_BYTES_MIN { 0 } else { (held_bytes / 2).min(MARGIN_BYTES_MAX) }
 }
 
 impl Turn {

@@ -137,6 +137,8 @@ pub struct Snapshot {
     pub stream_missed_total: u64,
     /// Scheduled messages.
     pub scheduled_messages: u64,
+    /// Messages that the broker has given up on, and keeps for an operator.
+    pub parked_messages: u64,
     /// Retained messages.
     pub retained_messages: u64,
     /// Approximate memory used by them, in bytes.

@@ -98,6 +98,8 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.gauge("isthmus_messages_unacked", help, now.messages_unacked);
     let help = "Scheduled messages that wait for their next delivery";
     page.gauge("isthmus_scheduled_messages", help, now.scheduled_messages);
+    let help = "Messages that the broker has given up on, and keeps for an operator";
+    page.gauge("isthmus_parked_messages", help, now.parked_messages);
     page.gauge("isthmus_retained_messages", "Retained messages", now.retained_messages);
     let help = "Approximate memory used by retained messages";
     page.measure("isthmus_retained_bytes", help, now.retained_bytes as f64);

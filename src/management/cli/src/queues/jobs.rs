@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(super) struct RedriveArgs {
-    /// The name of the dead-letter queue
+    /// The name of the dead-letter queue, or amq.parked.QUEUE for the parked messages of a queue
     pub(super) name: String,
     /// Move the messages to this queue instead of their sources
     #[arg(long, value_name = "QUEUE")]

@@ -145,6 +145,10 @@ pub(super) fn describe(details: &QueueDetails) -> String {
         ("ready", text(&queue.lengths.messages_ready)),
         ("in flight", text(&queue.lengths.messages_unacknowledged)),
         ("delayed", text(&details.messages_delayed)),
+        (
+            "parked",
+            details.parked.as_ref().map(|it| format!("{} in {}", it.messages, cell(&it.queue))),
+        ),
         ("consumers", text(&queue.consumers)),
         ("visibility timeout", time("VisibilityTimeout")),
         ("delay", time("DelaySeconds")),

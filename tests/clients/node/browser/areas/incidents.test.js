@@ -47,6 +47,24 @@ test('task: find a message that a consumer holds', async (t) => {
   await ui.page.keyboard.press('Escape')
 })
 
+test('task: see why messages are parked, and redrive them', async (t) => {
+  const channel = await filled(t, 'unused', [])
+  await channel.assertQueue('invoices', { deadLetterExchange: MARKUP })
+  channel.sendToQueue('invoices', Buffer.from('invoice 17'), { persistent: true })
+  await channel.waitForConfirms()
+  channel.reject(await channel.get('invoices'), false)
+  await channel.checkQueue('invoices')
+  await open(ui.page, 'queues/%2F/invoices')
+  await ui.page.getByRole('tab', { name: 'Parked' }).click()
+  await sees(`the dead-letter exchange '${MARKUP}' does not exist`)
+  await checkPage(ui.page)
+  await ui.page.getByLabel('Select all on this page').check()
+  await press('Redrive')
+  await submit('Redrive')
+  await sees('No messages are parked')
+  assert.equal(String((await channel.get('invoices')).content), 'invoice 17')
+})
+
 test('task: pause a queue and resume it', async (t) => {
   const channel = await filled(t, 'payments', ['one'])
   await open(ui.page, 'queues/%2F/payments')

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isthmus_model::internal::TRASH_PREFIX;
+use isthmus_model::internal::{PARKED_PREFIX, TRASH_PREFIX, parking_queue};
 use isthmus_model::{
-    Batch, DeathReason, DiscardReason, Outcome, QueueDef, QueueId, Sequence, SettingKey,
+    Author, Batch, DeathReason, DiscardReason, Outcome, QueueDef, QueueId, Sequence, SettingKey,
     SettingKind, Table,
 };
 
@@ -233,12 +233,22 @@ impl Books {
             let newest = account.copies.values_mut().filter(|copy| copy.peak < depth);
             newest.for_each(|copy| copy.peak = depth);
         }
+        self.delete_parked_with_sources();
         for removal in removals {
             self.term.removals.push(*removal);
             self.accounts.get_mut(&removal.queue).unwrap().removed += removal.len;
             for sequence in removal.first..removal.first + removal.len {
                 self.check_removal(rig, removal.queue, sequence, removal.exit);
             }
+        }
+    }
+
+    /// A request to delete a queue covers its parked messages.
+    fn delete_parked_with_sources(&mut self) {
+        let deleted = self.accounts.values().filter(|account| account.is_deletion_requested);
+        let names = BTreeSet::from_iter(deleted.map(|account| parking_queue(&account.def.name)));
+        for account in self.accounts.values_mut().filter(|it| names.contains(&it.def.name)) {
+            account.is_deletion_requested = true;
         }
     }
 
@@ -250,6 +260,9 @@ impl Books {
         let is_over = |ms: Option<u64>| ms.is_some_and(|ms| copy.since_ms + ms <= now_ms);
         let may_die = |reason| self.may_die(account, copy, reason, now_ms);
         let is_permitted = match exit {
+            Exit::Discarded(why) | Exit::Dropped(_, why) if why.author() == Author::Nobody => false,
+            // Nothing that the test generates names parked messages.
+            _ if account.def.name.starts_with(PARKED_PREFIX) => copy.requested.contains(&exit),
             Exit::Released => is_over(sent.delay_ms),
             Exit::Discarded(DiscardReason::Purged) => sequence < account.purged_below,
             Exit::Discarded(DiscardReason::Retention) => is_over(own.retention_ms),
@@ -257,7 +270,9 @@ impl Books {
                 sent.key.is_some() && policies.iter().any(|policy| policy.keeps_last_values)
             }
             Exit::DeadLettered(reason) => may_die(reason),
-            Exit::Dropped(reason, why) => may_die(reason) && self.may_drop(rig, account, why),
+            Exit::Dropped(reason, why) => {
+                may_die(reason) && self.may_drop(rig, account, (reason, why))
+            }
             _ => copy.requested.contains(&exit),
         };
         assert!(
@@ -309,17 +324,21 @@ impl Books {
                         && (exceeds(limits.length, copy.peak)
                             || exceeds(limits.bytes, copy.peak * BODY_BYTES_MAX))
                 }
-                // Quorum queues have a default limit.
-                DeathReason::DeliveryLimit => exceeds(
-                    limits.deliveries.or(own.stores_transient.then_some(20)),
-                    copy.failures + 1,
-                ),
+                DeathReason::DeliveryLimit => {
+                    exceeds(limits.deliveries.or(own.default_deliveries), copy.failures + 1)
+                }
             })
         })
     }
 
-    /// Whether a dead letter has no target that would have to keep it.
-    fn may_drop(&self, rig: &Rig, account: &Account, why: DiscardReason) -> bool {
+    /// Whether a dead letter has no target that would have to keep it, and a user has asked for its
+    /// discard. A default asks for nothing.
+    fn may_drop(
+        &self,
+        rig: &Rig,
+        account: &Account,
+        (reason, why): (DeathReason, DiscardReason),
+    ) -> bool {
         let (own, now_ms) = (account.limits, rig.clock.log.as_millis());
         self.policies_of(account, now_ms, now_ms).iter().any(|policy| {
             let target = own.dead_letters.or(policy.dead_letters);
@@ -328,7 +347,17 @@ impl Books {
             let is_missing = |name| {
                 rig.find_status(name).is_none_or(|it| self.accounts[&it.id].created_ms == now_ms)
             };
-            !policy.has_dead_letter_queue
+            let is_requested = match why {
+                DiscardReason::DeadLetterUnroutable | DiscardReason::DeadLetterCycle => {
+                    reason == DeathReason::MaxLength
+                }
+                DiscardReason::DeliveryLimit => {
+                    [policy, &own].iter().any(|it| it.deliveries.is_some())
+                }
+                _ => true,
+            };
+            (is_requested || policy.discards_undeliverable)
+                && !policy.has_dead_letter_queue
                 && match why {
                     DiscardReason::DeadLetterUnroutable => target.is_some_and(is_missing) && !holds,
                     DiscardReason::DeadLetterCycle => target.is_some_and(|it| QUEUES.contains(&it)),
@@ -426,6 +455,9 @@ impl Books {
             (&mut self.messages[copy.message], self.accounts.get_mut(&id).unwrap());
         assert!(!sent.is_withheld, "{copy:?} was never committed");
         sent.stored_in.insert(id);
+        if account.def.name.starts_with(PARKED_PREFIX) {
+            self.exits.insert("Parked".to_owned());
+        }
         if !account.def.is_stream() {
             assert!(account.copies.insert(sequence, copy).is_none(), "{id}/{sequence} is reused");
         }

@@ -58,6 +58,9 @@ pub(super) struct Limits {
     pub(super) bytes: Option<u64>,
     pub(super) overflow: Option<Overflow>,
     pub(super) deliveries: Option<u64>,
+    /// The delivery limit of a quorum queue for which nobody has set one.
+    pub(super) default_deliveries: Option<u64>,
+    pub(super) discards_undeliverable: bool,
     pub(super) expires_ms: Option<u64>,
     pub(super) retention_ms: Option<u64>,
     /// The queue that its dead-letter exchange routes to.
@@ -111,6 +114,8 @@ pub(super) fn declaration(random: &mut Random, name: &str) -> (QueueDef, Table, 
         stores_transient: !is_last && random.sometimes(),
         ..limits(random)
     };
+    // Far below the real one, which few seeds would reach.
+    limits.default_deliveries = limits.stores_transient.then_some(1);
     *def.options = QueueOptions {
         message_ttl_ms: limits.ttl_ms,
         expires_ms: limits.expires_ms,
@@ -121,10 +126,11 @@ pub(super) fn declaration(random: &mut Random, name: &str) -> (QueueDef, Table, 
         dead_letter_routing_key: limits.dead_letters.map(Into::into),
         priority_max: random.maybe(&[9]).filter(|_| !limits.stores_transient),
         single_active_consumer: random.rarely(&[()]).is_some(),
-        delivery_limit: limits.deliveries,
+        delivery_limit: limits.deliveries.or(limits.default_deliveries),
     };
     def.arguments = present([
         ("x-queue-type", limits.stores_transient.then(|| text("quorum"))),
+        ("x-delivery-limit", number(limits.deliveries)),
         ("x-overflow", limits.overflow.map(overflow)),
         ("x-dead-letter-strategy", limits.at_least_once.then(|| text("at-least-once"))),
         ("x-message-deduplication", limits.deduplicates.then_some(Value::Bool(true))),
@@ -152,6 +158,7 @@ fn overflow(overflow: Overflow) -> Value {
 pub(super) fn policy(random: &mut Random, name: &str) -> (Table, Limits) {
     let limits = Limits {
         has_dead_letter_queue: random.sometimes(),
+        discards_undeliverable: random.sometimes(),
         keeps_last_values: random.rarely(&[()]).is_some(),
         ..limits(random)
     };
@@ -169,6 +176,7 @@ pub(super) fn policy(random: &mut Random, name: &str) -> (Table, Limits) {
         ("dead-letter-routing-key", limits.dead_letters.map(text)),
         ("dead-letter-strategy", limits.at_least_once.then(|| text("at-least-once"))),
         ("dead-letter-queue", limits.has_dead_letter_queue.then(|| text("DLQ.{queue}"))),
+        ("undeliverable", limits.discards_undeliverable.then(|| text("discard"))),
         ("last-value-key", limits.keeps_last_values.then(|| text("key"))),
         // With this key, the policy applies to every type of queue.
         ("delayed-retry-type", Some(text(retries.unwrap_or("disabled")))),

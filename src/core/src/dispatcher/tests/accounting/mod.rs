@@ -247,6 +247,7 @@ fn every_stored_message_is_accounted_for() {
     expected.extend(
         ["Purged", "Deleted", "Replaced", "Retention"].map(|it| format!("Discarded({it})")),
     );
+    expected.push("Parked".to_owned());
     for cause in ["Expired", "Rejected", "MaxLength", "DeliveryLimit"] {
         expected.extend([format!("DeadLettered({cause})"), format!("Dropped({cause}, {cause})")]);
     }
@@ -284,6 +285,12 @@ fn finds_queues_that_a_shared_prefetch_starves() {
 #[should_panic(expected = "nothing permits Acknowledged")]
 fn finds_deletions_that_are_not_counted_as_discards() {
     search(Fault::UncountedDeletions);
+}
+
+#[test]
+#[should_panic(expected = "nothing permits Dropped")]
+fn finds_discards_that_nobody_has_asked_for() {
+    search(Fault::NoParking);
 }
 
 #[test]

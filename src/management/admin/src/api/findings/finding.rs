@@ -104,6 +104,7 @@ kinds! {
     StreamOvertaken "stream_overtaken" Urgent,
     StreamLag "stream_lag" Warning,
     StreamUnbounded "stream_without_retention" Warning,
+    Parked "parked" Warning,
     QueuePaused "queue_paused" Warning,
     Stuck "stuck" Warning,
     HungConsumer "hung_consumer" Warning,

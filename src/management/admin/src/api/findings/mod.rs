@@ -255,6 +255,7 @@ impl Api {
         let (of_links, links) = self.check_federation(state, view.clone(), now).await?;
         found.extend(of_links);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues);
+        found.extend(queues::parked::findings(self).await?);
         found.extend(queues::memory_findings::check(self.broker()?).await);
         found.extend(state.queues.check(self, view, roles, now).await?);
 

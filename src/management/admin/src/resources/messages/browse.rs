@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use isthmus_api::messages::{BrowsedMessage, MessageDeath, MessagePage, PayloadEncoding};
 use isthmus_broker::Message;
 use isthmus_contract::AttachMode;
+use isthmus_model::internal::ERROR_HEADER;
 use isthmus_model::{CommandError, Death, EncodingId, Encodings, SharedFilter};
 use serde::Deserialize;
 
@@ -120,7 +121,8 @@ pub(super) async fn list(
 /// A message, with up to `truncate` bytes of its body.
 pub(crate) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> BrowsedMessage {
     let delivery = message.delivery();
-    let deaths = delivery.annotations.as_deref().map_or(&[][..], |a| &a.deaths);
+    let added = delivery.annotations.as_deref();
+    let deaths = added.map_or(&[][..], |a| &a.deaths);
     let (batch, record) = message.record();
     let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
     BrowsedMessage {
@@ -130,6 +132,7 @@ pub(crate) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> B
         waited_ms: delivery.waited_ms,
         protocol: protocol(batch.encoding).to_owned(),
         deaths: deaths.iter().map(death).collect(),
+        error: added.and_then(|it| it.headers.get(ERROR_HEADER)?.as_str()).map(str::to_owned),
         lossy_values: super::lossy::values(&properties.unwrap_or_default()),
         sqs_message_id: None,
         group_id: None,

@@ -15,6 +15,7 @@ use isthmus_api::traces::{
     DeadLetterOrigin, MessageEvent, MessageEventKind as Kind, TraceEnd, TraceLine,
 };
 use isthmus_broker::{Access, Trace, TraceEvent, Traced, TracedClient, User, decide};
+use isthmus_model::internal::permission_name;
 use isthmus_model::{
     Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId,
     RecordFlags, Resource, Sequence, Settlement, unix_ms,
@@ -123,6 +124,7 @@ struct Reader {
 
 impl Reader {
     async fn may_read_queue(&mut self, queue: &str) -> bool {
+        let queue = permission_name(queue, Action::Read);
         // No permission opens the queues and streams of services, which hold SMS, for example.
         (self.sees_all || !isthmus_broker::topology::is_service_queue(queue))
             && self.may_read(Resource::Queue(queue), None).await

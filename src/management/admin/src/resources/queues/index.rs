@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::{Effective, QueueEntry, Topology, Unrestricted};
+use isthmus_model::internal::PARKED_PREFIX;
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Destination, ExchangeKind, IdMap, QueueDef, QueueId, Table, attributes};
 use tokio::sync::Mutex;
@@ -141,6 +142,7 @@ impl Index {
     pub(crate) fn is_target(&self, view: &View, vhost: &str, entry: &QueueEntry) -> bool {
         self.sources.contains_key(&entry.id)
             || &*entry.def.name == DEAD_LETTER_QUEUE
+            || entry.def.name.starts_with(PARKED_PREFIX)
             || view.policies.dead_letter_to(vhost, &entry.def.name)
     }
 

@@ -7,6 +7,7 @@ mod history;
 pub(crate) mod index;
 pub(crate) mod memory_findings;
 pub(crate) mod metrics;
+pub(crate) mod parked;
 mod pausing;
 pub(crate) mod search;
 
@@ -422,6 +423,7 @@ async fn get(
         queue,
         dead_letter_sources,
         dead_letter_source_count,
+        parked: api.parked_of(&vhost, &name).await?,
         messages_delayed: description.as_ref().map(|description| description.delayed),
         attributes: set.map(to_object),
         sqs: sqs.zip(description).map(|(sqs, description)| {

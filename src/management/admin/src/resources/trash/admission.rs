@@ -8,7 +8,7 @@ use isthmus_api::trash::{TrashOperation, TrashPreview};
 use isthmus_broker::Client;
 use isthmus_broker::topology::is_service_queue;
 use isthmus_contract::{Command, ManageOp};
-use isthmus_model::internal::Internal;
+use isthmus_model::internal::{Internal, parked_from, parking_queue};
 use isthmus_model::{QueueDef, Table};
 use serde::Deserialize;
 
@@ -31,6 +31,8 @@ struct Stored {
     def: Arc<QueueDef>,
     attributes: Arc<Table>,
     bytes: u64,
+    /// The size of its parked messages, which are deleted with it.
+    parked_bytes: u64,
     transient_messages: u64,
 }
 
@@ -41,7 +43,10 @@ impl Api {
             let (status, stats) = leader.dispatcher().queue_status(&vhost, &name)?;
             let stored = leader.ledger().queue(status.id)?;
             let messages = stats.ready + stats.unacked + stats.delayed;
+            let parking = leader.dispatcher().topology().queue(&vhost, &parking_queue(&name)).ok();
+            let parked = parking.and_then(|entry| leader.ledger().queue(entry.id));
             Some(Stored {
+                parked_bytes: parked.map_or(0, |parked| parked.stored_bytes()),
                 def: Arc::clone(&stored.def),
                 attributes: Arc::clone(&stored.attributes),
                 bytes: stored.stored_bytes(),
@@ -59,20 +64,25 @@ impl Api {
     ) -> Result<Option<String>, ApiError> {
         let limits = self.trash.limits();
         let Some(queue) = queue else { return Ok(Some("the queue is not durable".to_owned())) };
-        let is_internal = !matches!(Internal::of(&queue.def), None | Some(Internal::DeadLetters));
+        let is_internal = !matches!(
+            Internal::of(&queue.def),
+            None | Some(Internal::DeadLetters | Internal::Parked)
+        );
+        let is_deleted = operation == TrashOperation::Delete;
+        let size = queue.bytes + if is_deleted { queue.parked_bytes } else { 0 };
         let why = if queue.def.is_stream() {
             "the trash keeps no streams".to_owned()
-        } else if is_internal && operation == TrashOperation::Delete
-            || is_service_queue(&queue.def.name)
+        } else if is_internal && is_deleted
+            || is_service_queue(parked_from(&queue.def.name).unwrap_or(&queue.def.name))
         {
             "the trash keeps no internal queues".to_owned()
         } else if limits.retention.is_zero() {
             "trash.retention is 0".to_owned()
-        } else if queue.bytes > limits.bytes {
-            format!("its {} exceed trash.bytes_max", bytes(queue.bytes))
+        } else if size > limits.bytes {
+            format!("its {} exceed trash.bytes_max", bytes(size))
         } else {
             // The messages are stored twice until the trash has its own pages.
-            let needed = DISK_MARGIN + self.trash.totals.lock().1 + 2 * queue.bytes;
+            let needed = DISK_MARGIN + self.trash.totals.lock().1 + 2 * size;
             if self.disk_headroom().await? >= needed {
                 return Ok(None);
             }
@@ -107,7 +117,8 @@ impl Api {
         });
         let (topology, now) = read.await?;
         let mut record = record::new(caller.user.name(), now.as_millis(), queue.bytes);
-        if operation == TrashOperation::Delete {
+        if operation == TrashOperation::Delete && parked_from(name).is_none() {
+            record::add_parked(&mut record, queue.parked_bytes);
             let vhost = vhost.to_owned();
             let adding = spawn_blocking(move || {
                 record::add_definition(

@@ -13,6 +13,7 @@ use axum::http::StatusCode;
 use isthmus_api::trash::{RestoreFromTrash, TrashItem, TrashOperation, TrashRestore};
 use isthmus_broker::{Client, Unrestricted};
 use isthmus_contract::Command;
+use isthmus_model::internal::parked_from;
 use isthmus_model::{Action as Access, CommandError, TopologyChange, Use};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -149,7 +150,10 @@ async fn restore(
     ];
     uses.extend(declares.then(|| Use::Queue(Access::Configure, Arc::clone(queue))));
     let client = authorize(&api, &caller, &item, uses).await?;
-    if isthmus_broker::topology::is_service_queue(&to) {
+    let own = api.trash_client(&item).await?;
+    if let Some(source) = parked_from(queue).filter(|_| to == *queue) {
+        own.open_parking(source).await?;
+    } else if isthmus_broker::topology::is_service_queue(&to) {
         return Err(ApiError::Invalid(format!("to: queue '{to}' belongs to the broker")));
     }
     let mut left_out = Vec::new();
@@ -167,7 +171,6 @@ async fn restore(
         }
         found => drop(found?),
     }
-    let own = api.trash_client(&item).await?;
     let job = actions::restore(&api, &caller, own, &item.stored, to).await?;
     let (status, Json(job)) = job.response().await?;
     Ok((status, Json(TrashRestore { job, left_out })))

@@ -7,6 +7,7 @@ use isthmus_api::trash::{TrashItem, TrashOperation};
 use isthmus_broker::{Definition, Topology};
 use isthmus_contract::declare;
 use isthmus_model::binding::MARK;
+use isthmus_model::internal::parked_from;
 use isthmus_model::{BindingDef, CommandError, Destination, Lifetime, QueueDef, Table, Value};
 use serde_json::json;
 
@@ -17,6 +18,7 @@ const TIME: &str = "time";
 const BYTES: &str = "bytes";
 /// Only a deletion has this field and the following ones.
 const ARGUMENTS: &str = "arguments";
+const PARKED_BYTES: &str = "parked-bytes";
 const AUTO_DELETE: &str = "auto-delete";
 const ATTRIBUTES: &str = "attributes";
 const BINDINGS: &str = "bindings";
@@ -32,6 +34,11 @@ pub(super) fn new(user: &str, time_ms: u64, bytes: u64) -> Table {
         (BYTES, Value::Uint(bytes)),
     ];
     Table(fields.map(|(name, value)| (name.to_owned(), value)).into())
+}
+
+/// Adds the size of a queue's parked messages. They become a second item with the same record.
+pub(super) fn add_parked(record: &mut Table, bytes: u64) {
+    record.0.push((PARKED_BYTES.to_owned(), Value::Uint(bytes)));
 }
 
 /// Adds the definition and the bindings of a queue that is about to be deleted.
@@ -74,11 +81,14 @@ pub(super) struct Item {
 
 impl Item {
     pub(super) fn read(stored: isthmus_broker::TrashItem) -> Item {
-        let operation = match stored.record.get(ARGUMENTS) {
-            Some(_) => TrashOperation::Delete,
-            None => TrashOperation::Purge,
+        let (operation, size) = match stored.record.get(ARGUMENTS) {
+            Some(_) if parked_from(&stored.queue).is_some() => {
+                (TrashOperation::Purge, PARKED_BYTES)
+            }
+            Some(_) => (TrashOperation::Delete, BYTES),
+            None => (TrashOperation::Purge, BYTES),
         };
-        let (time_ms, bytes) = (number(&stored.record, TIME), number(&stored.record, BYTES));
+        let (time_ms, bytes) = (number(&stored.record, TIME), number(&stored.record, size));
         Item { stored, operation, time_ms, bytes }
     }
 

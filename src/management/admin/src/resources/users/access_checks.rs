@@ -10,6 +10,7 @@ use isthmus_api::users::{AccessCheck, AccessChecks, AccessKind, AccessResult};
 use isthmus_auth::{Question, Rule};
 use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Access, decide};
+use isthmus_model::internal::permission_name;
 use isthmus_model::{Action, CommandError, Resource};
 
 use crate::api::body::Body;
@@ -125,7 +126,11 @@ async fn run(
         }
         return check_any_name(api, caller, vhost, &mut *access, action).await;
     }
-    if matches!(resource, Resource::Queue(_)) && is_service_queue(name) {
+    let resource = match resource {
+        Resource::Queue(name) => Resource::Queue(permission_name(name, action)),
+        other => other,
+    };
+    if matches!(resource, Resource::Queue(name) if is_service_queue(name)) {
         return Err(ApiError::Forbidden(format!("queue '{name}' belongs to the broker")));
     }
     let permits = |access: &mut dyn Access| {

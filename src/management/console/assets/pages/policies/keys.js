@@ -50,6 +50,8 @@ export const GROUPS = [
     { name: 'expiry-queue', label: 'Expiry queue', type: 'text', hint: 'Receives expired messages.' },
     { name: 'dead-letter-expired', label: 'Dead-letter expired messages', type: 'flag' },
     { name: 'dead-letter-non-persistent', label: 'Dead-letter non-persistent messages', type: 'flag' },
+    { name: 'undeliverable', label: 'Undeliverable messages', isForOperators: true, only: 'queues',
+      type: { park: 'Park', discard: 'Discard' }, hint: 'Those that reach the default delivery limit, or no dead-letter queue.' },
   ] },
   { title: 'Redelivery', scopes: ['queues'], keys: [
     { name: 'delivery-limit', label: 'Delivery limit', type: 'count', min: -1, isForOperators: true,

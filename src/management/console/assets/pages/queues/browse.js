@@ -35,7 +35,7 @@ export function browser(context) {
 
   const list = messageList({
     key: (/** @type {Api.BrowsedMessage} */ m) => String(m.sequence), body: glance, onSelect: () => selected.update(),
-    note: (m) => m.deaths.length > 0 ? deathOf(m.deaths[0]) : m.exchange ? `${m.exchange} → ${m.routing_key}` : '',
+    note: (m) => m.deaths.length > 0 ? [deathOf(m.deaths[0]), m.error].filter(Boolean).join(': ') : m.exchange ? `${m.exchange} → ${m.routing_key}` : '',
     open: (m) => showMessage(context, m, reload),
     columns: [
       { label: 'Protocol', content: (m) => m.protocol === 'unknown' ? '–' : protocolBadge(m.protocol), isWide: true },

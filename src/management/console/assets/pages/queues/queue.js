@@ -15,6 +15,7 @@ import { convertToFifo, editQueue } from './form.js'
 import { messagesTab } from './messages.js'
 import { pathOf, typeBadges } from './model.js'
 import { overviewTab } from './overview.js'
+import { parkedTab } from './parked.js'
 import { pauseQueue, resumeQueue } from './pause.js'
 import { deleteQueues, purgeQueues } from './remove.js'
 import { sendMessage } from './send.js'
@@ -72,10 +73,11 @@ function redirect(address) {
 /** @param {Context} context @param {string | undefined} tab @param {HTMLElement[]} switches */
 function content(context, tab, switches) {
   const [notices, numbers] = [slot(), stats()]
-  const { sqs } = context.latest()
+  const { sqs, parked } = context.latest()
   const views = tabs([
     { name: 'overview', label: 'Overview', open: () => overviewTab(context) },
     { name: 'messages', label: 'Messages', open: () => messagesTab(context) },
+    Boolean(parked) && { name: 'parked', label: 'Parked', open: () => parkedTab(context) },
     { name: 'consumers', label: 'Consumers', open: () => consumersTab(context) },
     { name: 'bindings', label: 'Bindings', open: () => bindingsOfQueue(context.vhost, context.name) },
     ...sqs ? [{ name: 'subscriptions', label: 'SNS subscriptions', open: () => subscriptionsTab(context, sqs.arn) }] : [],
@@ -89,6 +91,7 @@ function content(context, tab, switches) {
     switches.forEach((one, at) => { one.hidden = (now.state === 'paused') === (at === 0) })
     numbers.update(statistics(now))
     views.setCount('messages', now.messages_ready || null)
+    views.setCount('parked', now.parked?.messages ?? null)
     views.setCount('consumers', now.consumers || null)
     const about = { kind: 'queue', vhost: now.vhost, name: now.name }
     const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])

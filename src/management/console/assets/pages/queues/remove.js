@@ -63,8 +63,8 @@ export async function purgeQueues(all, then) {
 
 /** @param {Api.Queue[]} all @param {() => void} then */
 export async function deleteQueues(all, then) {
-  /** @param {Api.Queue & Pick<Api.QueueDetails, 'messages_delayed'>} queue */
-  const lost = (queue) => queue.messages + (queue.messages_delayed ?? 0)
+  /** @param {Api.Queue & Pick<Api.QueueDetails, 'messages_delayed' | 'parked'>} queue */
+  const lost = (queue) => queue.messages + (queue.messages_delayed ?? 0) + (queue.parked?.messages ?? 0)
   const [messages, consumers] = [sum(all, lost), sum(all, (queue) => queue.consumers)]
   const trash = await trashChoice(all, 'delete')
   ask({
@@ -74,7 +74,7 @@ export async function deleteQueues(all, then) {
         messages > 0 && `${counted(messages, 'message')} will be deleted. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled.`),
       all.some((queue) => !('messages_delayed' in queue))
-        && el('p', {}, 'Delayed messages are deleted too, and are not counted here.'),
+        && el('p', {}, 'Delayed and parked messages are deleted too, and are not counted here.'),
       ...trash.content],
     requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}${trash.query(at)}` })),
     done: all.length === 1 ? 'Queue deleted.' : `${nameOf(all)} deleted.`, then,

@@ -50,6 +50,7 @@ const ARGUMENTS = {
   'transient-messages': ['Transient messages', String],
   'max-priority': ['Maximum priority', count],
   'delivery-limit': ['Delivery limit', (n) => n < 0 ? 'Unlimited' : count(n)],
+  undeliverable: ['Undeliverable messages', String],
   'consumer-timeout': ['Consumer timeout', milliseconds],
   'single-active-consumer': ['Single active consumer', onOff],
   'dead-letter-exchange': ['Dead-letter exchange', (name) => name || 'Default exchange'],

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use isthmus_broker::{Backlog, ConsumerStatus, Leader, QueueEntry, QueueStats};
 use isthmus_model::federation::{FEDERATION, MESH};
+use isthmus_model::internal::PARKED_PREFIX;
 use isthmus_model::{IdMap, QueueId, now_ms};
 
 use self::consumed::Consumed;
@@ -158,7 +159,8 @@ fn is_meant_to_wait(queue: &QueueEntry, stats: &QueueStats) -> bool {
         Some(FEDERATION | MESH) => true,
         // The subscriber is offline.
         Some(_) => stats.consumers == 0,
-        None => queue.def.is_stream(),
+        // Parked messages have their own finding.
+        None => queue.def.is_stream() || queue.def.name.starts_with(PARKED_PREFIX),
     }
 }
 
