@@ -1,5 +1,6 @@
 """The broker parks what it gives up on, and an operator finds, redrives or deletes it."""
 
+import itertools
 import json
 from pathlib import Path
 
@@ -44,8 +45,7 @@ def test_jobs_at_the_default_delivery_limit_are_parked_and_redriven(isthmus, cli
     cli(f"publish {name} job-{name}")
     with connect(isthmus) as connection:
         channel = connection.channel()
-        for _ in range(21):
-            method = eventually(lambda: channel.basic_get(name)[0])
+        for method, _, _ in itertools.islice(channel.consume(name), 21):
             channel.basic_nack(method.delivery_tag, requeue=True)
     eventually(lambda: parked(isthmus, name) == 1)
     assert f"1 in amq.parked.{name}" in cli(f"queues show {name}")

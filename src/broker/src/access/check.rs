@@ -230,6 +230,9 @@ fn look_at(
         Command::Manage { token, op: ManageOp::Transfer(transfer) } => {
             (*token, check_transfer(access, owned, transfer))
         }
+        Command::Manage { token, op: ManageOp::OpenParking { .. } } if access.is_broker() => {
+            (*token, Ok(()))
+        }
         // The purge or deletion that follows is checked.
         Command::Manage { token, op: ManageOp::UseTrash { .. } } => (*token, Ok(())),
         Command::Manage { token, .. } => {
