@@ -88,14 +88,16 @@ impl DeadLetters<'_> {
         {
             routed = Ok(Targets::of(fallback));
         }
-        let mut is_parked = false;
+        // Its exchange may retain a dead letter that no queue is bound for.
+        let mut as_published = None;
         if let Err(why) = routed
             && self.parks(id, run, cause, why)
         {
+            as_published = Some(Arc::new(annotations.clone()));
             let Some(parking) = self.route_to_parking(id, run, why, &mut annotations) else {
                 return self.hold_dead_letter(id, run, cause);
             };
-            (routed, keeps, is_parked) = (Ok(Targets::of(parking)), None, true);
+            (routed, keeps) = (Ok(Targets::of(parking)), None);
         }
         let (exit, targets) = match routed {
             Ok(targets) => (Exit::DeadLettered(reason), targets),
@@ -118,8 +120,9 @@ impl DeadLetters<'_> {
         let moved = Move { queue: id, run, from, exit, arrival, annotations: &annotations, keeps };
         let full = self.router().move_message(moved, targets);
         debug_assert!(full.is_empty(), "length limits do not apply to dead letters");
+        let annotations = as_published.unwrap_or(annotations);
         if let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key)
-            && !(is_delayed || is_parked)
+            && !is_delayed
         {
             self.router().retain_moved(&vhost, exchange, key, run, &annotations);
         }
