@@ -122,7 +122,7 @@ proptest! {
         };
         let mut bytes = vec![0; before];
         bytes.extend(common::publish_with(9, to, properties.clone(), &body, 1000));
-        let limits = Limits { payload_max: 131_072, body_max: 1000 };
+        let limits = Limits { payload_max: 131_072, body_max: 1000, is_confirmed: false };
         let first = frame::next(&bytes[before..], limits.payload_max).unwrap().unwrap();
         let Peeked::Whole { record, end } = peek(&bytes, before, &first, limits) else {
             panic!("irregular");

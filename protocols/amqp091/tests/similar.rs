@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use crate::common::{self, Rig};
 
 const CHANNEL: u16 = 1;
-const LIMITS: Limits = Limits { payload_max: 4088, body_max: 40 };
+const LIMITS: Limits = Limits { payload_max: 4088, body_max: 40, is_confirmed: true };
 
 /// Where the message begins in the bytes of these tests.
 const AT: usize = 5;

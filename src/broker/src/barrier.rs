@@ -18,6 +18,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long each later step may take.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The commit may take another second for each so many bytes: non-durable queues have no budget.
+const COMMIT_BYTES_PER_S: u64 = 16 << 20;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time for the last responses to pass the standbys, which stop forwarding at the election.
@@ -82,7 +85,8 @@ impl Barrier {
             Instant::now() + CLOSE_TIME + CLOSE_TIME_PER_SESSION * sealed.sessions as u32;
         begin("commit");
         let is_committed = move |engine: &mut Engine| engine.ledger().admits(sealed.end);
-        if !self.wait_until(COMMIT_TIMEOUT, is_committed).await {
+        let limit = COMMIT_TIMEOUT + Duration::from_secs(sealed.bytes / COMMIT_BYTES_PER_S);
+        if !self.wait_until(limit, is_committed).await {
             return Err(HandOverError::SlowCommits);
         }
         begin("close");
@@ -96,6 +100,20 @@ impl Barrier {
         self.wait_until(DRAIN_TIMEOUT, Engine::drain).await;
         timeout(DRAIN_TIMEOUT, self.ask(Engine::log_watermarks)).await.ok();
         self.wait_until(CLOSE_TIME, |engine| engine.is_quiet()).await;
+    }
+
+    /// Lets a single node answer its last requests, so that [`Engine::stop`] finds all messages in
+    /// their queues.
+    pub(crate) async fn flush(&self) {
+        self.wait_until(COMMIT_TIMEOUT, Engine::flush).await;
+    }
+
+    /// Ends the term of a member that stops while it still leads, if that would save anything.
+    pub(crate) async fn close_if_needed(&self) {
+        let is_needed = timeout(COMMIT_TIMEOUT, self.ask(|engine| engine.should_seal())).await;
+        if is_needed == Ok(Some(true)) {
+            self.close(true).await.ok();
+        }
     }
 
     /// Returns whether `step` has succeeded in time.

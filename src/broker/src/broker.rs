@@ -768,6 +768,15 @@ impl Broker {
         Barrier::new(Arc::downgrade(&self.0.driver)).prepare_to_stop().await;
     }
 
+    /// Makes sure that [`Broker::stop`] loses no non-durable queue and no transient message. Call it
+    /// once all clients and services have ended: later requests get no answer.
+    pub async fn finish_requests(&self) {
+        match self.membership() {
+            Some(membership) => membership.barrier.close_if_needed().await,
+            None => Barrier::new(Arc::downgrade(&self.0.driver)).flush().await,
+        }
+    }
+
     /// Whether this node's disk is full, and which other nodes' disks block publishers.
     pub fn disk_status(&self) -> DiskStatus {
         self.0.space.status()
@@ -807,8 +816,8 @@ impl Broker {
         }
     }
 
-    /// Writes what is proposed, seals the log and stops. Blocks: not for async code. Connections
-    /// that are still open get no more answers.
+    /// Writes what is proposed, seals the log and stops. A single node first stores what is in
+    /// memory. Blocks: not for async code. Connections that are still open get no more answers.
     ///
     /// # Errors
     /// If the log failed before or fails now.

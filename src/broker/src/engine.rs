@@ -215,6 +215,7 @@ impl Engine {
         let log = LogAccess::Single(Some(node));
         let leading = Leading::new(log, &state_machine.ledger, options, clock);
         engine.begin(leading);
+        engine.trash_non_durable_queues();
         engine
     }
 
@@ -642,17 +643,19 @@ impl Engine {
         self.failed = true;
     }
 
-    /// Proposes the last entry. Returns the log of a single node, for the caller to shut down.
+    /// Proposes the last entries. Returns the log of a single node, for the caller to shut down.
     pub(crate) fn stop(&mut self) -> Option<SingleNode<Proposal>> {
-        self.log_watermarks();
-        self.propose(usize::MAX);
-        match &mut self.role {
-            Role::Leading(leading) => match &mut leading.log {
-                LogAccess::Single(node) => node.take(),
-                LogAccess::Cluster { .. } => None,
-            },
-            Role::Standby(_) => None,
+        if !matches!(&self.role, Role::Leading(it) if matches!(it.log, LogAccess::Single(_))) {
+            self.log_watermarks();
+            self.propose(usize::MAX);
+            return None;
         }
+        self.store_memory(true).ok();
+        let Role::Leading(leading) = &mut self.role else { return None };
+        let LogAccess::Single(node) = &mut leading.log else { return None };
+        let node = node.take();
+        self.step_down();
+        node
     }
 }
 

@@ -82,7 +82,7 @@ pub use isthmus_core::{
     Named, ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
 };
-pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
+pub use isthmus_core::{branches, clients, filtering, policy, retained, topology, trash_record};
 pub use isthmus_storage as storage;
 
 pub use access::{
@@ -113,8 +113,8 @@ pub use isthmus_core::stream::FIREHOSE_OFFSET_PREFIX;
 pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
     ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, Parked,
-    PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashItem, Whereabouts,
-    YIELDING_CONSUMER,
+    PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashCandidate, TrashItem,
+    Whereabouts, YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;

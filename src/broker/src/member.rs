@@ -137,7 +137,7 @@ pub struct Membership {
     applier: Arc<Applier>,
     readiness: Arc<Readiness>,
     clock_guard: Arc<ClockGuard>,
-    barrier: Barrier,
+    pub(crate) barrier: Barrier,
     /// Where consensus runs.
     runtime: Handle,
     threads: Threads,

@@ -87,7 +87,7 @@ pub enum Fact {
         /// Its name.
         name: Arc<str>,
     },
-    /// A durable queue was declared.
+    /// A durable queue was declared, or a handover has stored a non-durable one.
     DeclareQueue {
         /// Its virtual host.
         vhost: Arc<str>,
@@ -203,7 +203,8 @@ pub enum Fact {
         /// What is written beside them.
         annotations: Option<Arc<Annotations>>,
     },
-    /// Transient messages are stored for the next leader. They may lie between stored ones.
+    /// Transient messages are stored for the next leader, or in the trash. They may lie between
+    /// stored ones.
     Promote {
         /// The messages.
         batch: Arc<Batch>,

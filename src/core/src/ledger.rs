@@ -527,6 +527,7 @@ impl Ledger {
             Fact::DeclareQueue { vhost, id, def } => {
                 self.next_queue = self.next_queue.max(QueueId(id.0 + 1));
                 self.topology.declare_system_queue(vhost, Arc::clone(def), *id)?;
+                self.topology.mark_queue_stored(vhost, &def.name);
                 let queue = QueueLedger {
                     vhost: Arc::clone(vhost),
                     def: Arc::clone(def),

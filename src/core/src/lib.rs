@@ -40,6 +40,7 @@ pub mod stream;
 #[cfg(test)]
 mod testing;
 pub mod topology;
+pub mod trash_record;
 
 pub use dispatcher::{
     AuditStamp, Backlog, ClientName, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus,
@@ -49,7 +50,7 @@ pub use dispatcher::{
     ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES,
     SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,
-    TrashItem, Warning, Watch, Whereabouts, YIELDING_CONSUMER,
+    TrashCandidate, TrashItem, Warning, Watch, Whereabouts, YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement, Recalled};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

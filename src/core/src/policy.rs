@@ -212,7 +212,7 @@ pub(crate) fn is_quorum(def: &QueueDef) -> bool {
     queue_type(def) == Some("quorum")
 }
 
-/// Where a durable classic queue keeps transient messages.
+/// Where a classic queue keeps transient messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransientMessages {
     /// Only in the leader's memory.

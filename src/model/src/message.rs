@@ -74,9 +74,30 @@ impl RecordFlags {
     /// To be held by its virtual host as its [`Schedule`](crate::Schedule) says, whatever it is
     /// published to: exchanges that delay look at the header `x-delay` alone.
     pub const DELAYED: RecordFlags = RecordFlags(32);
+    /// It states no delivery mode, and its publisher waits for a confirm. A durable queue stores it
+    /// unless its policy forbids that, but consumers see it as transient. Format 7.
+    pub const CONFIRMED: RecordFlags = RecordFlags(64);
     /// Not allowed to its publisher, who is to be told of it beside its neighbours
     /// ([`PublishRefusal::Forbidden`](crate::PublishRefusal::Forbidden)). Never stored.
-    pub const FORBIDDEN: RecordFlags = RecordFlags(64);
+    pub const FORBIDDEN: RecordFlags = RecordFlags(128);
+
+    /// The flags of a delivery mode: persistent, transient or not stated. `is_confirmed` tells
+    /// whether the publisher waits for a confirm, a receipt or a commit.
+    #[inline]
+    pub fn of_mode(is_persistent: Option<bool>, is_confirmed: bool) -> RecordFlags {
+        match is_persistent {
+            Some(true) => RecordFlags::DURABLE,
+            None if is_confirmed => RecordFlags::CONFIRMED,
+            Some(false) | None => RecordFlags::default(),
+        }
+    }
+
+    /// Only the flags that [`RecordFlags::of_mode`] gives.
+    #[inline]
+    #[must_use]
+    pub fn mode(self) -> RecordFlags {
+        RecordFlags(self.0 & (RecordFlags::DURABLE.0 | RecordFlags::CONFIRMED.0))
+    }
 
     /// Whether every flag of `other` is set.
     #[inline]
@@ -99,13 +120,13 @@ impl RecordFlags {
     }
 
     /// The flags as they are stored.
-    pub fn bits(self) -> u8 {
+    pub const fn bits(self) -> u8 {
         self.0
     }
 
     /// The flags of stored bits; `None` if bits are set that this version does not know.
     pub fn from_bits(bits: u8) -> Option<RecordFlags> {
-        (bits < 64).then_some(RecordFlags(bits))
+        (bits < RecordFlags::FORBIDDEN.0).then_some(RecordFlags(bits))
     }
 }
 

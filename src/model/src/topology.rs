@@ -112,7 +112,7 @@ pub struct ExchangeDef {
 pub enum Lifetime {
     /// Until it is deleted; through restarts and failovers.
     Durable,
-    /// Until it is deleted, or its node stops leading.
+    /// Until it is deleted, its leader fails, or a single node restarts.
     Volatile,
     /// Until the session that declared it ends; others may not use it.
     Exclusive(SessionId),

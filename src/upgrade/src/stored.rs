@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger};
-use isthmus_model::{Command, ManageOp, SettingKey, SettingKind, Table};
+use isthmus_model::{
+    Batch, Command, ManageOp, Publish, RecordFlags, SettingKey, SettingKind, Table,
+};
 
 use crate::conversion::Origin;
 use crate::{Conversion, Flag, Notice, bridges};
@@ -70,11 +72,26 @@ impl Upgrade {
 /// While the log is in format 6, changes `command` so that release 0.5 runs what it stores identically.
 #[inline]
 pub fn adapt_to_format(ledger: &Ledger, command: &mut Command) {
-    if let Command::Manage { op: ManageOp::Set { key, value: Some(value) }, .. } = command
-        && ledger.format() == FORMAT_6
-        && let Some(adapted) = bridges::setting_for_format_6(key, value)
-    {
-        *value = Arc::new(adapted);
+    if ledger.format() != FORMAT_6 {
+        return;
+    }
+    match command {
+        Command::Manage { op: ManageOp::Set { key, value: Some(value) }, .. } => {
+            if let Some(adapted) = bridges::setting_for_format_6(key, value) {
+                *value = Arc::new(adapted);
+            }
+        }
+        Command::Publish(Publish { batch, .. }) => without_confirmed(batch),
+        _ => {}
+    }
+}
+
+/// Release 0.5 cannot read this flag, and keeps such messages in memory.
+fn without_confirmed(batch: &mut Arc<Batch>) {
+    if batch.records.iter().any(|record| record.flags.has(RecordFlags::CONFIRMED)) {
+        for record in &mut Arc::make_mut(batch).records {
+            record.flags = record.flags.without(RecordFlags::CONFIRMED);
+        }
     }
 }
 

@@ -45,7 +45,7 @@ fn amqp091(properties: &[u8], edits: &[u8]) {
     use isthmus_amqp091::codec::publish::{Limits, METHOD_PREFIX, Peeked, peek};
     use isthmus_amqp091::codec::{frame, similar::Shapes};
 
-    let limits = Limits { payload_max: 4088, body_max: 40 };
+    let limits = Limits { payload_max: 4088, body_max: 40, is_confirmed: true };
     let framed = |kind, payload: &[u8]| {
         [&[kind, 0, 1][..], &(payload.len() as u32).to_be_bytes(), payload, &[frame::END]].concat()
     };

@@ -44,7 +44,7 @@ def test_a_rolling_restart_keeps_transient_messages_and_marks_only_the_prefetch(
     channel.queue_declare("jobs", durable=True)
     channel.confirm_delivery()
     for body in BODIES:
-        channel.basic_publish("", "jobs", body)
+        channel.basic_publish("", "jobs", body, pika.BasicProperties(delivery_mode=1))
     channel.basic_qos(prefetch_count=3)
     Consumer(channel, "jobs").wait_for(3)
     for number in (3, 2, 1):

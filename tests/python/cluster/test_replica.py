@@ -77,11 +77,11 @@ def test_a_switchover_keeps_transient_messages_and_names_what_is_lost(tmp_path):
         channel.queue_declare("kept", durable=True)
         channel.confirm_delivery()
         for body in sent:
-            channel.basic_publish("", "kept", body)
+            channel.basic_publish("", "kept", body, pika.BasicProperties(delivery_mode=1))
         assert channel.basic_get("kept")[2] == sent[0]
         said = [succeeds(primary, "drain"), succeeds(replica, "promote", "--yes")]
         assert take_all(replica) == sent
-        assert all("non-durable queues" in text for text in said)
+        assert all("exclusive queues" in text for text in said)
 
 
 def test_two_machines_switch_over_and_back(tmp_path):

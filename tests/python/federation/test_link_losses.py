@@ -277,3 +277,15 @@ def test_a_buffer_stores_transient_messages_for_a_quorum_queue(mesh, exchange):
         east.kill()
         east.start()
     assert west.bodies("inbox", 1) == [b"transient"]
+
+
+def test_a_message_without_a_mode_is_stored_behind_a_link(mesh, exchange):
+    east, west = mesh
+    subscribe(mesh, exchange)
+    east.publish("k", [b"confirmed"], exchange, delivery_mode=None)
+    until(lambda: west.count("inbox") == 1)
+    # Otherwise the link could deliver it again.
+    with mesh.relays["west", "east"].outage():
+        west.kill()
+        west.start()
+        assert west.bodies("inbox", 1) == [b"confirmed"]

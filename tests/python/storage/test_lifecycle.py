@@ -54,13 +54,12 @@ def test_durable_things_survive_a_clean_restart_and_others_do_not(own_isthmus):
     channel.exchange_declare("durable", "topic", durable=True)
     assert exchange_exists(connection, "transient")
     channel.exchange_declare("transient", "topic", durable=False)
-    assert not queue_exists(connection, "transient")
+    # A leader hands it over if it stops before its standbys.
+    assert IS_PRODUCTION or not queue_exists(connection, "transient")
     assert not queue_exists(connection, "exclusive")
     got = channel.basic_get("durable", auto_ack=True)
     assert got[2] == b"1" and got[0].redelivered, "it was delivered before the restart"
-    # A leader hands transient messages over if it stops before its standbys.
-    left = [body for body in get_all(channel, "durable") if body != b"transient" or not IS_PRODUCTION]
-    assert left == [b"%d" % number for number in range(2, 10)]
+    assert get_all(channel, "durable") == [b"%d" % number for number in range(2, 10)] + [b"transient"]
     channel.confirm_delivery()
     channel.basic_publish("durable", "a.c", b"still bound", PERSISTENT)
     channel.basic_publish("transient", "a.c", b"also bound", PERSISTENT)

@@ -120,6 +120,26 @@ def roll_back(cluster, traffic):
     traffic.wait_for_progress()
 
 
+def test_a_mixed_cluster_puts_non_durable_queues_into_the_trash(cluster):
+    *standbys, old_leader = leader_last(cluster)
+    upgraded = standbys[0]
+    assert upgraded.stop() == 0, upgraded.log()
+    upgraded.program = None
+    cluster.heal()
+    with cluster.transfer(upgraded.number).connect() as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for queue in "jobs", "plain":
+            channel.queue_declare(queue, durable=queue == "jobs")
+            channel.basic_publish("", queue, b"no delivery mode")
+    with cluster.transfer(old_leader.number).connect() as connection:
+        (item,) = old_leader.admin.ask("GET", "trash")[1]
+        assert old_leader.admin.ask("POST", f"trash/{item['id']}/restore", {})[0] == 200
+        got = [connection.channel().basic_get(queue)[2] for queue in ("jobs", "plain")]
+        assert got == [b"no delivery mode"] * 2
+    assert formats(cluster) == {OLD_FORMAT}
+
+
 def assert_old_release_refuses(node):
     assert node.stop() == 0, node.log()
     node.program = release_binary()

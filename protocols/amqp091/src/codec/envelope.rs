@@ -21,6 +21,11 @@ const HEADER: &str = "x-isthmus-envelope";
 /// Changes with the layout. Members negotiate it by the capability and the consumer argument.
 const VERSION: u8 = 1;
 
+/// How [`RecordFlags::CONFIRMED`] is sent. A member with release 0.5 would refuse that flag, whereas
+/// every member ignores these.
+const CONFIRMED_BITS: u8 =
+    RecordFlags::RETAIN.bits() | RecordFlags::DELAYED.bits() | RecordFlags::MANDATORY.bits();
+
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
     DeathReason::Expired,
@@ -71,7 +76,9 @@ impl<'a> Envelope<'a> {
 
     fn write_fields(&self, out: &mut Vec<u8>) {
         let RecordOptions { ttl_ms, priority, flags } = self.options;
-        out.extend([VERSION, self.encoding.0, flags.bits(), priority]);
+        let confirmed = if flags.has(RecordFlags::CONFIRMED) { CONFIRMED_BITS } else { 0 };
+        let bits = flags.without(RecordFlags::CONFIRMED).bits() | confirmed;
+        out.extend([VERSION, self.encoding.0, bits, priority]);
         let MessageId { salt, queue, sequence } = self.id;
         for number in [ttl_ms.get().unwrap_or(u64::MAX), salt, queue, sequence] {
             out.extend_from_slice(&number.to_be_bytes());
@@ -95,7 +102,11 @@ impl<'a> Envelope<'a> {
             return Err(Malformed("mesh envelope of an unknown version"));
         }
         let encoding = EncodingId(r.u8()?);
-        let flags = RecordFlags::from_bits(r.u8()?).ok_or(Malformed("set of message flags"))?;
+        let bits = match r.u8()? {
+            bits if bits & CONFIRMED_BITS != CONFIRMED_BITS => bits,
+            bits => bits & !CONFIRMED_BITS | RecordFlags::CONFIRMED.bits(),
+        };
+        let flags = RecordFlags::from_bits(bits).ok_or(Malformed("set of message flags"))?;
         let priority = r.u8()?;
         let ttl_ms = match r.u64()? {
             u64::MAX => NO_TTL,
@@ -256,7 +267,7 @@ mod tests {
             options: RecordOptions {
                 ttl_ms: TtlMs::new(5),
                 priority: 4,
-                flags: RecordFlags::DURABLE,
+                flags: RecordFlags::DURABLE.with(RecordFlags::CONFIRMED),
             },
             exchange: "amq.topic",
             routing_key: &"k".repeat(300),

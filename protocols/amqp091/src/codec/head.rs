@@ -67,8 +67,8 @@ pub struct Head {
     pub headers: Option<Range<usize>>,
     /// Where a headers table lies or would be inserted, with its length.
     pub headers_at: Range<usize>,
-    /// Whether the delivery mode is 2.
-    pub durable: bool,
+    /// Whether the delivery mode is 2; `None` if there is none.
+    pub durable: Option<bool>,
     /// The priority; 0 if there is none.
     pub priority: u8,
     /// Whether the headers name more routing keys (`CC`, `BCC`).
@@ -95,7 +95,9 @@ impl Head {
         match *head {
             // What nearly every publisher sends: no properties, or the delivery mode alone.
             [0, 0] => Ok(Head { headers_at: 2..2, ..Head::default() }),
-            [0x10, 0, mode] => Ok(Head { headers_at: 2..2, durable: mode == 2, ..Head::default() }),
+            [0x10, 0, mode] => {
+                Ok(Head { headers_at: 2..2, durable: Some(mode == 2), ..Head::default() })
+            }
             _ => Head::read_list(head),
         }
     }
@@ -187,7 +189,7 @@ impl Head {
         }
         known.headers_at = headers_start..at(&r);
         if has(flag::DELIVERY_MODE) {
-            known.durable = r.u8()? == 2;
+            known.durable = Some(r.u8()? == 2);
         }
         if has(flag::PRIORITY) {
             known.priority = r.u8()?;

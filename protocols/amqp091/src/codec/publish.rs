@@ -105,6 +105,8 @@ pub struct Limits {
     pub payload_max: u32,
     /// The largest body.
     pub body_max: u64,
+    /// Whether the channel has confirms or transactions.
+    pub is_confirmed: bool,
 }
 
 /// Heads up to here may be waited for: reading them again with every read costs next to nothing.
@@ -174,18 +176,15 @@ pub fn peek(bytes: &[u8], at: usize, method: &Frame<'_>, limits: Limits) -> Peek
         body,
         ttl_ms,
         priority: head.priority,
-        flags: flags(head.durable, arguments.mandatory),
+        flags: flags(head.durable, limits.is_confirmed, arguments.mandatory),
     };
     Peeked::Whole { record, end }
 }
 
 /// The record flags of a message.
 #[inline]
-pub(crate) fn flags(durable: bool, mandatory: bool) -> RecordFlags {
-    let mut flags = RecordFlags::default();
-    if durable {
-        flags = flags.with(RecordFlags::DURABLE);
-    }
+pub(crate) fn flags(durable: Option<bool>, is_confirmed: bool, mandatory: bool) -> RecordFlags {
+    let mut flags = RecordFlags::of_mode(durable, is_confirmed);
     if mandatory {
         flags = flags.with(RecordFlags::MANDATORY);
     }

@@ -39,7 +39,7 @@ pub(super) struct Assembly {
 struct Announced {
     head: Span,
     body_size: usize,
-    durable: bool,
+    durable: Option<bool>,
     /// Its headers name more routing keys.
     more_keys: bool,
     priority: u8,
@@ -64,10 +64,10 @@ impl Assembly {
     }
 
     /// The message, once all of it is there.
-    fn finish(self) -> Option<(Bytes, Record)> {
+    fn finish(self, is_confirmed: bool) -> Option<(Bytes, Record)> {
         let content = self.content?;
         let start = content.head.end() as usize;
-        let mut flags = codec::flags(content.durable, self.mandatory);
+        let mut flags = codec::flags(content.durable, is_confirmed, self.mandatory);
         if content.more_keys {
             flags = flags.with(RecordFlags::MORE_KEYS);
         }
@@ -85,6 +85,11 @@ impl Assembly {
 }
 
 impl Channel {
+    /// Whether its publisher is told when the broker has its messages.
+    fn is_confirmed(&self) -> bool {
+        !matches!(self.mode, Mode::Plain)
+    }
+
     /// The transaction that publishes are done under.
     pub(super) fn transaction(&self, number: u16) -> Option<TransactionId> {
         matches!(self.mode, Mode::Transaction(_)).then_some(TransactionId(u32::from(number)))
@@ -101,8 +106,6 @@ impl Amqp091Session {
         at: usize,
         first: &Frame<'_>,
     ) -> Option<usize> {
-        let limits =
-            Limits { payload_max: self.payload_max(), body_max: self.config.message_bytes_max };
         let number = first.channel;
         let Some(Slot::Open(channel)) = self.channels.get(usize::from(number)) else {
             return None;
@@ -111,6 +114,11 @@ impl Amqp091Session {
             return None;
         }
         let transaction = channel.transaction(number);
+        let limits = Limits {
+            payload_max: self.payload_max(),
+            body_max: self.config.message_bytes_max,
+            is_confirmed: channel.is_confirmed(),
+        };
         let (mut at, mut method, begun) = (at, *first, at);
         let mut shapes = Shapes::new(number, limits);
         loop {
@@ -306,11 +314,11 @@ impl Amqp091Session {
     fn finish_publish(&mut self, number: u16) {
         self.close_batch();
         let Some(channel) = self.open_channel(number) else { return };
-        let transaction = channel.transaction(number);
+        let (transaction, is_confirmed) = (channel.transaction(number), channel.is_confirmed());
         let Some((chunk, record)) = channel
             .assembly
             .take_if(|assembly| assembly.missing() == Some(0))
-            .and_then(Assembly::finish)
+            .and_then(|assembly| assembly.finish(is_confirmed))
         else {
             return;
         };

@@ -11,6 +11,8 @@ use super::{Header, Item, Malformed, Properties, code, descriptor};
 pub struct Sections<'a> {
     /// The header, or its defaults.
     pub header: Header,
+    /// Whether the header has a value for `durable`.
+    pub has_durable: bool,
     /// Annotations for the next hop only.
     pub delivery_annotations: Item<'a>,
     /// Annotations for every hop.
@@ -62,8 +64,22 @@ impl<'a> Sections<'a> {
         }
         if !header.is_null() {
             sections.header = Header::from_list(header)?;
+            sections.has_durable = sections.header.durable
+                || header.items()?.next().is_some_and(|first| first.is_ok_and(|it| !it.is_null()));
         }
         Ok(sections)
+    }
+
+    /// Whether a JMS client has sent it.
+    pub fn is_jms(&self) -> bool {
+        self.annotations.entries().any(|(key, _)| key.data.starts_with(b"x-opt-jms-"))
+    }
+
+    /// Whether it is durable, if its publisher has chosen that. A JMS producer always has a delivery
+    /// mode, though Qpid JMS omits the field for `NON_PERSISTENT`.
+    #[inline]
+    pub fn stated_durability(&self) -> Option<bool> {
+        (self.has_durable || self.is_jms()).then_some(self.header.durable)
     }
 
     /// Checks the content of the sections before the body.

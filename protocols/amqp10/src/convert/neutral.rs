@@ -231,8 +231,7 @@ impl Encoding for Amqp10Encoding {
     }
 
     fn is_jms(&self, head: &[u8]) -> bool {
-        let annotations = Sections::read(head).unwrap_or_default().annotations;
-        annotations.entries().any(|(key, _)| key.data.starts_with(b"x-opt-jms-"))
+        Sections::read(head).is_ok_and(|sections| sections.is_jms())
     }
 
     fn stream_filter_value(&self, head: &[u8]) -> Option<String> {

@@ -235,7 +235,14 @@ impl Drafts {
 
     /// Adds a message that begins at offset `at` of the chunk.
     #[inline]
-    pub(crate) fn push(&mut self, draft: &Draft<'_>, at: usize, to: (Span, Span), mandatory: bool) {
+    pub(crate) fn push(
+        &mut self,
+        draft: &Draft<'_>,
+        at: usize,
+        to: (Span, Span),
+        mandatory: bool,
+        is_confirmed: bool,
+    ) {
         let header = &draft.sections.header;
 
         let mut record = Record {
@@ -245,7 +252,7 @@ impl Drafts {
             body: Span::new(at + draft.head_len, draft.bytes.len() - draft.head_len),
             ttl_ms: draft.ttl_ms,
             priority: header.priority.unwrap_or(DEFAULT_PRIORITY),
-            flags: flag(header.durable, RecordFlags::DURABLE)
+            flags: RecordFlags::of_mode(draft.sections.stated_durability(), is_confirmed)
                 .with(flag(mandatory, RecordFlags::MANDATORY)),
         };
         if let Some(body) = &draft.converted {
@@ -281,8 +288,7 @@ impl Drafts {
             }
         }
         let (exchange, routing_key) = self.place(to);
-        let kept = |kept| flag(last.flags.has(kept), kept);
-        let flags = kept(RecordFlags::DURABLE).with(kept(RecordFlags::DELAYED));
+        let flags = last.flags.without(RecordFlags::MANDATORY);
         let flags = flags.with(flag(mandatory, RecordFlags::MANDATORY));
         self.records.push(Record { exchange, routing_key, flags, ..last });
     }
@@ -321,6 +327,6 @@ pub fn batch_of(message: Bytes, to: &Destination, unix_ms: i64) -> Result<Batch,
     let draft = Draft::read(&message, unix_ms).map_err(|fault| fault.description)?;
     let mut drafts = Drafts::default();
     let to = drafts.place(to);
-    drafts.push(&draft, 0, to, false);
+    drafts.push(&draft, 0, to, false, false);
     Ok(drafts.seal(message))
 }

@@ -37,6 +37,11 @@ impl Received {
         !self.settled && self.txn.is_none()
     }
 
+    /// Whether its publisher is told when the broker has it, by an outcome or by a commit.
+    pub(super) fn is_confirmed(&self) -> bool {
+        !self.settled || self.txn.is_some()
+    }
+
     fn part(&self, from: u32, to: u32) -> Received {
         Received { first: self.first.wrapping_add(from), len: to - from, ..*self }
     }

@@ -174,7 +174,7 @@ impl Amqp10Session {
                     }
                     _ => break,
                 };
-                drafts.push(draft, at, spans, mandatory);
+                drafts.push(draft, at, spans, mandatory, received.is_confirmed());
                 stored += draft.stored_len();
                 shape = draft.shape();
             }
@@ -362,7 +362,13 @@ impl Amqp10Session {
         }
         let mut drafts = Drafts::default();
         let to = drafts.place(&nodes[0]);
-        drafts.push(&draft, 0, to, router.is_mandatory(&nodes[0], &received));
+        drafts.push(
+            &draft,
+            0,
+            to,
+            router.is_mandatory(&nodes[0], &received),
+            received.is_confirmed(),
+        );
         nodes[1..]
             .iter()
             .for_each(|node| drafts.repeat(node, router.is_mandatory(node, &received)));

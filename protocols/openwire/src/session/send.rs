@@ -1,6 +1,6 @@
 //! What producers send.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use isthmus_contract::Command;
@@ -59,9 +59,18 @@ pub(super) struct Sending {
     /// Producers that wait for a `ProducerAck`.
     pub(super) windowed: HashSet<(i64, i64)>,
     expanded_bytes: usize,
+    /// See [`OpenWireSession::store_without_mode`], in order.
+    without_mode: VecDeque<i32>,
 }
 
 impl Sending {
+    /// Whether the message of this command states no delivery mode. Forgets earlier commands.
+    #[inline]
+    fn lacks_mode(&mut self, command: i32) -> bool {
+        while self.without_mode.pop_front_if(|next| command.wrapping_sub(*next) > 0).is_some() {}
+        self.without_mode.front() == Some(&command)
+    }
+
     pub(super) fn remember(&mut self, queue: Arc<str>) {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
@@ -176,6 +185,12 @@ fn check_properties(properties: &[u8]) -> Result<Requested, Fault> {
 }
 
 impl OpenWireSession {
+    /// Announces a translated message that states no delivery mode, and whose publisher waits for a
+    /// receipt or a commit. OpenWire itself always has a mode.
+    pub fn store_without_mode(&mut self, command: i32) {
+        self.sending.without_mode.push_back(command);
+    }
+
     /// Adds a message to `run`, or refuses it. Returns false if its queue must be created first.
     #[inline]
     pub(super) fn send(
@@ -298,7 +313,8 @@ impl OpenWireSession {
             at => TtlMs::new(at.saturating_sub(self.unix_ms() + i64::from(delay_ms)).max(0) as u64),
         };
         let flag = |is_set: bool, flag| if is_set { flag } else { RecordFlags::default() };
-        let flags = flag(fields.persistent, RecordFlags::DURABLE).with(schedule.flags());
+        let mode = (!self.sending.lacks_mode(request.id)).then_some(fields.persistent);
+        let flags = RecordFlags::of_mode(mode, true).with(schedule.flags());
         if run.addresses.is_empty() {
             for part in &self.sending.parts {
                 run.addresses.push((run.batch.address(&part.exchange, &part.key), part.kind()));

@@ -17,6 +17,9 @@ use crate::fault::Fault;
 
 const DEFAULT_PRIORITY: i32 = 4;
 
+/// The headers that state a delivery mode.
+const MODES: [&str; 2] = ["persistent", "JMSDeliveryMode"];
+
 /// Headers that belong to the frame, or that only the broker sets.
 const DROPPED: [&str; 10] = [
     "destination",
@@ -94,6 +97,10 @@ impl ActiveMqSession {
             }
         };
         let command = self.commands.send_new(&mut self.translated, &message, transaction, waits);
+        let has_mode = || MODES.iter().any(|name| frame.headers.get(name).is_some());
+        if !message.persistent && (waits || transaction.is_some()) && !has_mode() {
+            self.jms.store_without_mode(command);
+        }
         Ok(Outcome::of(command, waits))
     }
 

@@ -289,8 +289,9 @@ impl StompSession {
             }
             _ => None,
         };
-        let persistent = known.persistent.and_then(truth) == Some(true);
-        let flags = if persistent { scheduled.with(RecordFlags::DURABLE) } else { scheduled };
+        let is_confirmed = known.receipt.is_some() || transaction.is_some();
+        let flags =
+            scheduled.with(RecordFlags::of_mode(known.persistent.and_then(truth), is_confirmed));
         let copies = split_destinations(&text).count() as u64;
         if copies > 1 {
             let bytes = copies * frame.wire_len as u64;

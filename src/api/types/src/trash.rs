@@ -38,7 +38,7 @@ pub struct TrashPreview {
     /// Why it cannot be restored.
     pub reason: Option<String>,
     pub retention_seconds: u64,
-    /// Messages that are only in memory, and are never kept.
+    /// Messages that are not kept, because the queue's policy has `transient-messages=memory`.
     pub transient_messages: u64,
 }
 

@@ -12,6 +12,8 @@ pub(crate) struct Sealed {
     pub(crate) end: LogPosition,
     /// How many sessions were closed.
     pub(crate) sessions: usize,
+    /// About how many bytes it has stored from memory.
+    pub(crate) bytes: u64,
 }
 
 impl Engine {
@@ -46,26 +48,60 @@ impl Engine {
         }
     }
 
+    /// Whether this node can still commit, and has something in memory that a handover would store.
+    pub(crate) fn should_seal(&self) -> bool {
+        matches!(&self.role, Role::Leading(it) if !it.is_frozen() && it.dispatcher.has_promotions())
+    }
+
+    /// Proposes the watermarks, the non-durable queues and the transient messages, and returns their
+    /// size. The term must end in this turn if it succeeds.
+    pub(super) fn store_memory(&mut self, is_forced: bool) -> Result<u64, HandOverError> {
+        self.log_watermarks();
+        let Role::Leading(leading) = &self.role else { return Err(HandOverError::NotLeader) };
+        let (promotions, is_all) = leading.dispatcher.promotions(&self.state_machine.ledger);
+        if !is_all {
+            if !is_forced {
+                return Err(HandOverError::NoSpace);
+            }
+            tracing::warn!("transient messages are lost: the disks are full");
+        }
+        let mut bytes = 0;
+        for promotion in promotions {
+            bytes += promotion.bytes();
+            if let Role::Leading(leading) = &mut self.role {
+                leading.dispatcher.promote(&self.state_machine.ledger, promotion);
+            }
+            self.propose_enough();
+        }
+        self.propose(usize::MAX);
+        Ok(bytes)
+    }
+
+    /// Moves the stored non-durable queues to the trash, because AMQP ends them when a server
+    /// restarts. Only a single node does this: a cluster keeps running while its nodes restart.
+    pub(super) fn trash_non_durable_queues(&mut self) {
+        let Role::Leading(leading) = &self.role else { return };
+        let ids = leading.dispatcher.stored_non_durable_queues();
+        for id in &ids {
+            if let Role::Leading(leading) = &mut self.role {
+                leading.dispatcher.delete_to_trash(&self.state_machine.ledger, *id);
+            }
+            self.propose_enough();
+        }
+        if !ids.is_empty() {
+            tracing::info!(
+                queues = ids.len(),
+                "the restart has moved non-durable queues to the trash; see `isthmus trash list`"
+            );
+        }
+    }
+
     /// Proposes all that the next leader needs, and ends the term.
     pub(crate) fn seal(&mut self, is_forced: bool) -> Result<Sealed, HandOverError> {
         if self.is_frozen() && !is_forced {
             return Err(HandOverError::SlowCommits);
         }
-        self.log_watermarks();
-        let Role::Leading(leading) = &self.role else { return Err(HandOverError::NotLeader) };
-        let promotions = leading.dispatcher.promotions();
-        match promotions {
-            None if is_forced => tracing::warn!("transient messages are lost: the disks are full"),
-            None => return Err(HandOverError::NoSpace),
-            Some(_) => {}
-        }
-        for promotion in promotions.into_iter().flatten() {
-            if let Role::Leading(leading) = &mut self.role {
-                leading.dispatcher.promote(promotion);
-            }
-            self.propose_enough();
-        }
-        self.propose(usize::MAX);
+        let bytes = self.store_memory(is_forced)?;
         let Role::Leading(leading) = &mut self.role else { return Err(HandOverError::NotLeader) };
         let mut wakes = Wakes::default();
         if !leading.is_frozen() {
@@ -74,8 +110,8 @@ impl Engine {
         wakes.wake();
         // Clients resend an unanswered publish after reconnecting, but many fail a rejected one.
         leading.held.retain(|input| !matches!(input, Input::Commands { .. }));
-        let sealed = Sealed { end: leading.next_position(), sessions: leading.mailboxes.len() };
+        let (end, sessions) = (leading.next_position(), leading.mailboxes.len());
         self.step_down();
-        Ok(sealed)
+        Ok(Sealed { end, sessions, bytes })
     }
 }

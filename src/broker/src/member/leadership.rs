@@ -80,8 +80,8 @@ pub(super) async fn lead(
         } else {
             tracing::warn!(
                 term,
-                "this node is no longer the leader: {why}. Non-durable queues, and transient \
-                 messages that were not stored, are lost"
+                "this node is no longer the leader: {why}. Non-durable queues and transient \
+                 messages that were not stored are lost"
             );
         }
         drop(engine);

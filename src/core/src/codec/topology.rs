@@ -11,6 +11,10 @@ use super::wire::{DecodeError, Reader, put_bytes, put_opt_str, put_opt_uint};
 /// Set in the type byte of an exchange that was declared non-durable. Format 5.
 const NON_DURABLE: u8 = 0x80;
 
+/// The bits of the byte that follows a queue's name. The second is format 7.
+const AUTO_DELETE: u8 = 1;
+const NON_DURABLE_QUEUE: u8 = 2;
+
 pub(super) fn put_exchange(out: &mut Vec<u8>, def: &ExchangeDef) {
     put_bytes(out, def.name.as_bytes());
     let kind: u8 = match def.kind {
@@ -58,7 +62,8 @@ pub(super) fn exchange(r: &mut Reader<'_>) -> Result<ExchangeDef, DecodeError> {
 
 pub(super) fn put_queue(out: &mut Vec<u8>, def: &QueueDef) {
     put_bytes(out, def.name.as_bytes());
-    out.push(u8::from(def.auto_delete));
+    let lifetime = if def.lifetime == Lifetime::Durable { 0 } else { NON_DURABLE_QUEUE };
+    out.push(if def.auto_delete { lifetime | AUTO_DELETE } else { lifetime });
     let o = &def.options;
     put_opt_uint(out, o.message_ttl_ms);
     put_opt_uint(out, o.expires_ms);
@@ -78,11 +83,16 @@ pub(super) fn put_queue(out: &mut Vec<u8>, def: &QueueDef) {
 }
 
 pub(super) fn queue(r: &mut Reader<'_>) -> Result<QueueDef, DecodeError> {
+    let (name, bits) = (r.arc_str()?, r.u8()?);
     Ok(QueueDef {
-        name: r.arc_str()?,
-        // The log holds durable queues only.
-        lifetime: Lifetime::Durable,
-        auto_delete: r.bool()?,
+        name,
+        // The log holds no exclusive queues.
+        lifetime: match bits & !AUTO_DELETE {
+            0 => Lifetime::Durable,
+            NON_DURABLE_QUEUE => Lifetime::Volatile,
+            _ => return Err(r.error("an unknown lifetime of a queue")),
+        },
+        auto_delete: bits & AUTO_DELETE != 0,
         options: SharedOptions::from(QueueOptions {
             message_ttl_ms: r.opt_uint()?,
             expires_ms: r.opt_uint()?,

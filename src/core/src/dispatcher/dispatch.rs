@@ -216,10 +216,11 @@ impl Dispatcher {
         }
     }
 
-    /// Removes as many bindings of dying queues as one turn may.
+    /// Removes as many bindings of dying queues, and stores as much of the trash, as one turn may.
     fn continue_queue_deletions(&mut self) {
         while !self.turn.is_budget_spent() && self.topology_editor().step_deletion() {
             self.clean_up_deleted_queues();
         }
+        self.topology_editor().fill_trash();
     }
 }

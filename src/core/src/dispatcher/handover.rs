@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{QueueId, Sequence};
+use isthmus_model::{BindingDef, Destination, QueueId, Sequence};
 
 use super::Dispatcher;
 use super::queues::{Queue, TIMED_OUT};
+use super::topology::DECLARATION_BYTES;
 use crate::leases::LeasedRun;
-use crate::{Fact, Ledger, MessageRun, Part, Placement};
+use crate::{FORMAT_NEWEST, Fact, Ledger, MessageRun, Placement};
 
 /// The approximate size of a placement in the log.
 const PLACEMENT_BYTES: u64 = 16;
@@ -46,14 +47,37 @@ impl Default for HandoverOptions {
     }
 }
 
+/// Something that is only in memory, and that the next term should get.
+pub struct Promotion(Subject);
+
+enum Subject {
+    /// A non-durable queue.
+    Queue(QueueId),
+    /// A binding of such a queue, with its virtual host.
+    Binding(Arc<str>, BindingDef),
+    /// A non-durable queue that goes to the trash instead, because release 0.5 could not read it.
+    TrashItem(QueueId),
+    Messages(Messages),
+}
+
 /// Transient messages that one fact stores, with one copy of each body.
-pub struct Promotion {
+struct Messages {
     /// Any of them: they differ only in their placements.
     sample: MessageRun,
     placements: Vec<Placement>,
 }
 
 impl Promotion {
+    /// About how many bytes it adds to the log.
+    pub fn bytes(&self) -> u64 {
+        match &self.0 {
+            Subject::Messages(messages) => messages.bytes(),
+            Subject::Queue(_) | Subject::Binding(..) | Subject::TrashItem(_) => DECLARATION_BYTES,
+        }
+    }
+}
+
+impl Messages {
     fn bytes(&self) -> u64 {
         let (mut covered, mut bytes) = (0, 0);
         for Placement { record, len, .. } in &self.placements {
@@ -86,20 +110,30 @@ impl Dispatcher {
 
     /// Whether a request continues in the next turn.
     pub fn has_suspended_requests(&self) -> bool {
-        !self.sessions.suspended.is_empty()
+        !self.sessions.suspended.is_empty() || self.catalog.is_filling_trash()
     }
 
-    /// In a fixed order, so that a simulation replays.
-    fn durable_queues(&self) -> Vec<QueueId> {
-        let mut ids =
-            Vec::from_iter(self.queues.iter().filter(|it| it.is_durable()).map(|it| it.id));
-        ids.sort_unstable();
-        ids
+    /// The durable ones first, and in a fixed order, so that a simulation replays.
+    fn handed_over_queues(&self) -> Vec<&Queue> {
+        let is_kept = |queue: &&Queue| {
+            queue.is_stored() || queue.is_handed_over() && !self.catalog.is_dying(queue.id)
+        };
+        let mut queues = Vec::from_iter(self.queues.iter().filter(is_kept));
+        queues.sort_unstable_by_key(|queue| (!queue.is_durable(), queue.id));
+        queues
+    }
+
+    /// Whether the end of the term would lose anything that a handover stores.
+    pub fn has_promotions(&self) -> bool {
+        self.queues
+            .iter()
+            .filter(|queue| queue.is_handed_over())
+            .any(|queue| !queue.is_stored() || queue.runs_to_hand_over().next().is_some())
     }
 
     /// Logs which messages this term has not delivered.
     pub fn log_watermarks(&mut self, ledger: &Ledger) {
-        for id in self.durable_queues() {
+        for id in Vec::from_iter(self.handed_over_queues().into_iter().map(|queue| queue.id)) {
             self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.log_final_watermark(&mut self.turn, ledger);
@@ -107,38 +141,94 @@ impl Dispatcher {
         }
     }
 
-    /// The transient messages that the next leader should get; `None` if the disks lack the space.
-    pub fn promotions(&self) -> Option<Vec<Promotion>> {
-        let (mut all, mut positions) = (Vec::new(), HashMap::new());
-        let queues = self.durable_queues().into_iter().filter_map(|id| self.queues.get(id));
-        for queue in queues.filter(|it| it.keeps_transient()) {
-            for part in queue.volatile().iter() {
-                let Part::Here(run) = part else { continue };
-                let shared = (Arc::as_ptr(&run.batch), run.annotations.as_ref().map(Arc::as_ptr));
-                let key = (shared, run.enqueued_at.0, run.delivery_count);
-                let at = *positions.entry(key).or_insert(all.len());
-                if at == all.len() {
-                    all.push(Promotion { sample: run.clone(), placements: Vec::new() });
-                }
-                let MessageRun { first, record, len, .. } = *run;
-                all[at].placements.push(Placement { queue: queue.id, first, record, len });
+    /// The non-durable queues and transient messages that the next term should get, as far as the
+    /// disks have space; and whether these are all.
+    pub fn promotions(&self, ledger: &Ledger) -> (Vec<Promotion>, bool) {
+        let (queues, topology) = (self.handed_over_queues(), self.catalog.topology());
+        let mut all = Vec::new();
+        for queue in queues.iter().filter(|queue| !queue.is_stored()) {
+            if ledger.format() < FORMAT_NEWEST {
+                all.push(Subject::TrashItem(queue.id));
+                continue;
             }
+            all.push(Subject::Queue(queue.id));
+            let (vhost, end) = (&queue.vhost, Destination::Queue(Arc::clone(&queue.def.name)));
+            let bindings = topology.bindings_to(vhost, &end).into_iter().flatten();
+            let bindings = bindings.filter(|def| topology.is_stored(vhost, &def.source));
+            all.extend(bindings.map(|def| Subject::Binding(Arc::clone(vhost), def.clone())));
         }
-        all.iter_mut().for_each(|one| one.placements.sort_by_key(|placement| placement.record));
-        self.turn.has_move_space(all.iter().map(Promotion::bytes).sum()).then_some(all)
+        all.extend(transient_messages(&queues).into_iter().map(Subject::Messages));
+        let (count, mut bytes) = (all.len(), 0);
+        let fitting = Vec::from_iter(all.into_iter().map(Promotion).take_while(|promotion| {
+            bytes += promotion.bytes();
+            self.turn.has_move_space(bytes)
+        }));
+        let is_all = fitting.len() == count;
+        (fitting, is_all)
     }
 
-    /// Logs transient messages, after [`Dispatcher::log_watermarks`]. They then exist twice, so the
-    /// term must end without another command or dispatch.
-    pub fn promote(&mut self, promotion: Promotion) {
-        let (bytes, Promotion { sample, placements }) = (promotion.bytes(), promotion);
-        let of_queue = |it: &Placement| Some(leases(self.queues.get(it.queue)?, it));
-        let leases = Vec::from_iter(placements.iter().filter_map(of_queue).flatten());
+    /// Logs the promotions in their order, after [`Dispatcher::log_watermarks`]. Messages then exist
+    /// twice, so the term must end without another command or dispatch.
+    pub fn promote(&mut self, ledger: &Ledger, Promotion(subject): Promotion) {
+        match subject {
+            Subject::Queue(id) => {
+                self.topology_editor().store_queue(id);
+                if let Some(queue) = self.queues.get_mut(id) {
+                    queue.log_final_watermark(&mut self.turn, ledger);
+                }
+            }
+            Subject::Binding(vhost, def) => {
+                self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+            }
+            Subject::TrashItem(id) => self.redirect_to_trash(ledger, id),
+            Subject::Messages(messages) => self.promote_messages(messages),
+        }
+    }
+
+    /// Does not delete the queue, because its consumers would be cancelled instead of reconnecting.
+    fn redirect_to_trash(&mut self, ledger: &Ledger, id: QueueId) {
+        let record = self.topology_editor().own_trash_record(ledger, id);
+        let Some((queue, record)) = self.queues.get(id).zip(record) else { return };
+        let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+        let item = self.topology_editor().open_trash(&vhost, &name, record);
+        if let Some(queue) = self.queues.get_mut(id) {
+            queue.rare_mut().trash_item = item.map(|item| item.id);
+        }
+    }
+
+    fn promote_messages(&mut self, messages: Messages) {
+        let (bytes, Messages { sample, mut placements }) = (messages.bytes(), messages);
+        let mut hidden = Vec::new();
+        for placement in &mut placements {
+            let Some(queue) = self.queues.get(placement.queue) else { continue };
+            match queue.rare().and_then(|rare| rare.trash_item) {
+                Some(item) => placement.queue = item,
+                None => hidden.extend(leases(queue, placement)),
+            }
+        }
         let MessageRun { batch, enqueued_at, delivery_count, annotations, .. } = sample;
         let fact = Fact::Promote { batch, placements, enqueued_at, delivery_count, annotations };
         self.turn.proposals.add(fact, bytes);
-        leases.into_iter().for_each(|(id, run)| self.turn.log_lease(id, run));
+        hidden.into_iter().for_each(|(id, run)| self.turn.log_lease(id, run));
     }
+}
+
+fn transient_messages(queues: &[&Queue]) -> Vec<Messages> {
+    let (mut all, mut positions) = (Vec::new(), HashMap::new());
+    for queue in queues {
+        for run in queue.runs_to_hand_over() {
+            let shared = (Arc::as_ptr(&run.batch), run.annotations.as_ref().map(Arc::as_ptr));
+            let key = (shared, run.enqueued_at.0, run.delivery_count);
+            let at = *positions.entry(key).or_insert(all.len());
+            if at == all.len() {
+                all.push(Messages { sample: run.clone(), placements: Vec::new() });
+            }
+            let MessageRun { first, record, len, .. } = run;
+            all[at].placements.push(Placement { queue: queue.id, first, record, len });
+        }
+    }
+    all.iter_mut().for_each(|one| one.placements.sort_by_key(|placement| placement.record));
+    all
 }
 
 /// The delays and visibility timeouts of some messages.

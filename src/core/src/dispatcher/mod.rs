@@ -3,7 +3,7 @@
 //! It exists only on the leader and is rebuilt for each term. It routes, delivers, expires, drops
 //! and dead-letters messages. Decisions about durable messages become facts of the next log entry,
 //! and take effect once the entry is committed and applied to the ledger. Changes to transient
-//! messages and non-durable queues take effect immediately and are never logged.
+//! messages and non-durable queues take effect immediately, and only a [`handover`] logs them.
 //!
 //! # Parts
 //!
@@ -107,7 +107,9 @@ pub use self::stats::{
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
 use self::topology::SETTING_BYTES;
-pub use self::topology::{AuditStamp, Definition, DefinitionChange, DeletedMessages, TrashItem};
+pub use self::topology::{
+    AuditStamp, Definition, DefinitionChange, DeletedMessages, TrashCandidate, TrashItem,
+};
 pub use self::turn::{
     Clock, DispatcherOptions, KeptInput, MemoryLevel, SPACE_REPORT_DELAY, ShareOptions,
 };

@@ -1,9 +1,9 @@
 //! The format that each fact needs. The dispatcher proposes none that the log cannot hold yet.
 
-use isthmus_model::{ExchangeKind, SettingKind};
+use isthmus_model::{ExchangeKind, Lifetime, SettingKind};
 
 use crate::stream::StreamChange;
-use crate::{FORMAT_6, Fact};
+use crate::{FORMAT_6, FORMAT_NEWEST, Fact};
 
 impl Fact {
     /// The oldest format, from 6 on, whose releases can apply it. The contents of messages and
@@ -17,7 +17,6 @@ impl Fact {
             | Fact::Term(_)
             | Fact::DeclareVhost(_)
             | Fact::DeleteExchange { .. }
-            | Fact::DeclareQueue { .. }
             | Fact::DeleteQueue { .. }
             | Fact::Bind { .. }
             | Fact::Unbind { .. }
@@ -60,6 +59,10 @@ impl Fact {
             | Fact::Watermark { .. }
             | Fact::Recall(_)
             | Fact::Trash { .. } => FORMAT_6,
+            Fact::DeclareQueue { def, .. } => match def.lifetime {
+                Lifetime::Durable => FORMAT_6,
+                Lifetime::Volatile | Lifetime::Exclusive(_) => FORMAT_NEWEST,
+            },
             Fact::DeclareExchange { def, .. } => exchange_format(def.kind),
             Fact::Setting { key, .. } => setting_format(key.kind),
             Fact::Stream { change, .. } => match **change {

@@ -392,7 +392,7 @@ impl Topology {
         Ok(self.vhost_mut(vhost)?.retract(removed))
     }
 
-    /// Whether a binding outlives a restart: if both of its ends do.
+    /// Whether a binding is in the log: if both of its ends are.
     pub fn is_durable(&self, vhost: &str, binding: &BindingDef) -> Result<bool, TopologyError> {
         self.vhost(vhost)?.is_durable(binding)
     }
@@ -516,6 +516,13 @@ impl Topology {
     pub(crate) fn mark_stored(&mut self, vhost: &str, exchange: &str) {
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.mark_stored(exchange);
+        }
+    }
+
+    /// The same for a queue.
+    pub(crate) fn mark_queue_stored(&mut self, vhost: &str, queue: &str) {
+        if let Some(vhost) = self.vhosts.get_mut(vhost) {
+            vhost.mark_queue_stored(queue);
         }
     }
 

@@ -29,6 +29,8 @@ const RESERVED_PREFIX: &str = "amq.";
 pub(super) struct Queue {
     pub(super) entry: QueueEntry,
     pub(super) inbound: Bindings,
+    /// Whether it is in the log. After a handover, a non-durable queue is too.
+    is_stored: bool,
 }
 
 /// The origin of a declaration.
@@ -157,6 +159,12 @@ impl VirtualHost {
         }
     }
 
+    pub(super) fn mark_queue_stored(&mut self, queue: &str) {
+        if let Some(queue) = self.queues.get_mut(queue) {
+            queue.is_stored = true;
+        }
+    }
+
     pub(super) fn set_shard_routes(&mut self, exchange: &str, routes: ShardRoutes) {
         self.forget_successors(exchange);
         if let Some(exchange) = self.exchanges.get_mut(exchange) {
@@ -261,8 +269,9 @@ impl VirtualHost {
         check_name(ResourceKind::Queue, &def.name, by)?;
         let name = def.name.clone();
         self.unlimited += usize::from(is_unlimited(&name));
+        let is_stored = def.lifetime == Lifetime::Durable;
         let entry = QueueEntry { id, def };
-        self.queues.insert(name, Queue { entry, inbound: Bindings::default() });
+        self.queues.insert(name, Queue { entry, inbound: Bindings::default(), is_stored });
         self.visible += usize::from(is_listed);
         Ok(DeclaredQueue::New)
     }
@@ -346,11 +355,11 @@ impl VirtualHost {
         Ok(removed)
     }
 
-    /// Whether both ends of `def` outlive a restart.
+    /// Whether both ends of `def` are in the log.
     pub(super) fn is_durable(&self, def: &BindingDef) -> Result<bool, TopologyError> {
         let source = self.exchange(&def.source)?.is_stored;
         let destination = match &def.destination {
-            Destination::Queue(name) => self.queue(name)?.entry.def.lifetime == Lifetime::Durable,
+            Destination::Queue(name) => self.queue(name)?.is_stored,
             Destination::Exchange(name) => self.exchange(name)?.is_stored,
         };
         Ok(source && destination)

@@ -40,7 +40,7 @@ pub struct PublishArgs {
     /// A header; numbers, true and false are recognized
     #[arg(long, value_name = "KEY=VALUE")]
     header: Vec<String>,
-    /// Publish a transient message, which may be lost when the broker stops
+    /// Publish a transient message, which may be lost in a crash
     #[arg(long)]
     transient: bool,
 }

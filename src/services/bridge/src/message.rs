@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use isthmus_amqp10::codec::Sections;
+use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::table;
 use isthmus_aws_mapping::head::Head;
 use isthmus_contract::{jms, typed};
@@ -61,6 +63,8 @@ pub struct Message {
     /// Whether `head` can be stored in place of `properties`: it comes from this broker, and nothing
     /// has changed.
     pub(crate) keeps_head: bool,
+    /// Whether its publisher has stated no delivery mode, if `head` does not tell that.
+    pub(crate) omits_mode: Option<bool>,
     /// The size of the properties, for the bridge's memory limit. Ignored if there is a `head`.
     pub property_bytes: usize,
     /// The body.
@@ -155,8 +159,24 @@ impl Message {
             Some(Arc::new(Annotations { exchange, routing_key, ..Default::default() }));
     }
 
+    /// Whether it is persistent; `None` if it has no delivery mode.
+    pub(crate) fn stated_mode(&self) -> Option<bool> {
+        let is_omitted_in_head = || match &self.head {
+            Some((EncodingId::AMQP_0_9_1, head)) => {
+                Fields::read(head).is_ok_and(|fields| fields.delivery_mode.is_none())
+            }
+            Some((EncodingId::AMQP_1_0, head)) => {
+                Sections::read(head).is_ok_and(|sections| sections.stated_durability().is_none())
+            }
+            _ => false,
+        };
+        let durable = self.properties.durable;
+        (durable || !self.omits_mode.unwrap_or_else(is_omitted_in_head)).then_some(durable)
+    }
+
     /// Replaces the body. Drops the head, which may describe the old one.
     pub(crate) fn replace_body(&mut self, body: Bytes) {
+        self.omits_mode = Some(self.stated_mode().is_none());
         self.body = body;
         if let Some((_, head)) = self.head.take_if(|(id, _)| *id != EncodingId::KINESIS) {
             (self.property_bytes, self.keeps_head) = (head.len(), false);

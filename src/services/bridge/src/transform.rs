@@ -143,6 +143,8 @@ fn change(changes: &Changes, message: &mut Message) {
     for (name, value) in &changes.properties.0 {
         if name == "expiration" {
             message.clear_expiry();
+        } else if name == "delivery_mode" {
+            message.omits_mode = Some(false);
         }
         // The definition was checked with the same function.
         set_property(&mut message.properties, name, value).ok();

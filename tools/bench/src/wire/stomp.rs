@@ -188,9 +188,7 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
     for address in plan.producer_addresses(n) {
         let mut start = "SEND\n".to_owned();
         put_header(&mut start, "destination", &format!("{}{}", plan.prefix, plan.name(address)));
-        if plan.persistent {
-            put_header(&mut start, "persistent", "true");
-        }
+        put_header(&mut start, "persistent", if plan.persistent { "true" } else { "false" });
         for (name, value) in &plan.headers {
             put_header(&mut start, name, value);
         }

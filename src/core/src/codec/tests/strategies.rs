@@ -108,10 +108,13 @@ fn queue_def() -> impl Strategy<Value = QueueDef> {
             }
         },
     );
-    (name(), any::<bool>(), options, table()).prop_map(|(name, auto_delete, options, arguments)| {
-        let options = options.into();
-        QueueDef { name, lifetime: Lifetime::Durable, auto_delete, options, arguments }
-    })
+    (name(), any::<(bool, bool)>(), options, table()).prop_map(
+        |(name, bits, options, arguments)| {
+            let (options, (is_durable, auto_delete)) = (options.into(), bits);
+            let lifetime = if is_durable { Lifetime::Durable } else { Lifetime::Volatile };
+            QueueDef { name, lifetime, auto_delete, options, arguments }
+        },
+    )
 }
 
 fn binding_def() -> impl Strategy<Value = BindingDef> {
@@ -131,7 +134,7 @@ pub(super) fn batch() -> impl Strategy<Value = Arc<Batch>> {
         vec(any::<u8>(), 0..20),
         prop_oneof![Just(NO_TTL), any::<u64>().prop_map(|ms| TtlMs::new(ms >> 17))],
         any::<u8>(),
-        0u8..32,
+        0u8..128,
     );
     (any::<u8>(), vec(record, 1..12)).prop_map(|(encoding, messages)| {
         let mut chunk = b"unused".to_vec();

@@ -13,7 +13,6 @@ use super::{Cause, DeadLetters};
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::Queue;
 use crate::dispatcher::stats::Warning;
-use crate::policy::TransientMessages;
 use crate::{Ledger, MessageRun};
 
 impl Queue {
@@ -26,9 +25,8 @@ impl Queue {
 
     /// Whether the first message of `run` must never be stored, which parking would do.
     fn forbids_storing(&self, run: &MessageRun) -> bool {
-        let chosen = self.policies().definition().and_then(|policy| policy.transient_messages);
         !run.batch.records[run.record as usize].flags.has(RecordFlags::DURABLE)
-            && (run.batch.encoding == EncodingId::MQTT || chosen == Some(TransientMessages::Memory))
+            && (run.batch.encoding == EncodingId::MQTT || self.is_memory_only())
             && self.volatile().run(run.first).is_some()
     }
 }

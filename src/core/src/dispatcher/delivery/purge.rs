@@ -25,7 +25,7 @@ pub(crate) struct PurgeProgress {
     takes_all: bool,
     /// Whether it has waited for messages that were on their way through the log.
     has_waited: bool,
-    /// The record for the trash, until the first stored message creates its item.
+    /// The record for the trash, until the first message creates its item.
     record: Option<Table>,
     trash: Option<NewItem>,
 }
@@ -115,18 +115,26 @@ impl Deliverer<'_> {
         self.finish_purge(session, &purge, facts);
     }
 
-    /// Keeps a run of messages if it is stored and the purge uses the trash. Returns whether it did.
+    /// Keeps a run of messages if the purge uses the trash. Returns whether that has also logged its
+    /// removal from the queue.
     fn move_to_trash(&mut self, purge: &mut PurgeProgress, first: Sequence, len: u64) -> bool {
-        let stored = self.queues.get(purge.queue);
-        let stored = stored.filter(|it| it.is_durable() && it.volatile().run(first).is_none());
-        let Some(queue) = stored else { return false };
+        let uses_trash = purge.record.is_some() || purge.trash.is_some();
+        let Some(queue) = self.queues.get(purge.queue).filter(|_| uses_trash) else { return false };
+        let transient = queue.volatile().slice(first, len);
+        if transient.is_some() && queue.is_memory_only() {
+            return false;
+        }
         if let Some(record) = purge.record.take() {
             let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
             purge.trash = self.declarations().topology_editor().open_trash(&vhost, &name, record);
         }
         let Some(trash) = &mut purge.trash else { return false };
-        trash.add(self.turn, purge.queue, first, len);
-        true
+        let is_stored = transient.is_none();
+        match transient {
+            Some(run) => trash.add_transient(self.turn, run),
+            None => trash.add(self.turn, purge.queue, first, len),
+        }
+        is_stored
     }
 
     /// As [`Deliverer::continue_purge`], including in-flight messages. Uncommitted ones are dropped

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, CommandError, ExchangeKind, QueueId, Recall, RecordFlags, Reply, SessionId, Time, Token,
-    TtlMs,
+    Batch, CommandError, ExchangeKind, QueueId, Recall, Reply, SessionId, Time, Token, TtlMs,
 };
 
 use super::Ingress;
@@ -227,11 +226,10 @@ fn batch_of(messages: &[RetainedMessage], now: Time) -> Arc<Batch> {
 
 /// Whether two messages can be enqueued in one batch.
 fn is_alike(a: &RetainedMessage, b: &RetainedMessage) -> bool {
-    let is_durable =
-        |message: &RetainedMessage| message.batch.records[0].flags.has(RecordFlags::DURABLE);
+    let mode = |message: &RetainedMessage| message.batch.records[0].flags.mode();
     !a.is_shared()
         && !b.is_shared()
         && a.batch.encoding == b.batch.encoding
-        && is_durable(a) == is_durable(b)
+        && mode(a) == mode(b)
         && a.annotations == b.annotations
 }

@@ -137,7 +137,7 @@ impl Queues {
         let before_ms = delay_ms(queue);
         queue.set_attributes(&set);
         let is_regrouped = queue.set_sticky(Groups::of(&set) == Groups::Sticky);
-        if queue.is_durable() {
+        if queue.is_stored() {
             let text =
                 |(name, value): &(String, Value)| name.len() + value.as_str().map_or(0, str::len);
             let bytes = set.0.iter().map(text).sum::<usize>() as u64 + ATTRIBUTES_BYTES;
@@ -164,7 +164,7 @@ impl Queues {
 
     /// Lets the log say that a queue is dying.
     pub(crate) fn log_dying(&self, turn: &mut Turn, id: QueueId) {
-        let Some(queue) = self.table.get(&id).filter(|queue| queue.is_durable()) else { return };
+        let Some(queue) = self.table.get(&id).filter(|queue| queue.is_stored()) else { return };
         let mut set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
         set.0.push((DYING.to_owned(), Value::Bool(true)));
         if let Some(record) = queue.rare().and_then(|rare| rare.trash_record.as_deref()) {

@@ -57,7 +57,7 @@ impl Queues {
             return;
         }
         // Most queues have messages of one kind only, which need not be told apart.
-        if !queue.is_durable() {
+        if !queue.is_stored() {
             return queue.volatile_mut().remove(first, len, drop);
         }
         if queue.volatile().is_empty() {

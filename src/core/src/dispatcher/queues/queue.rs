@@ -193,6 +193,10 @@ pub(crate) struct RareState {
     /// The record of that item. In any other queue, the record of the item that it becomes when its
     /// deletion is complete.
     pub(crate) trash_record: Option<Arc<Table>>,
+    /// Whether it is in the log although it is not durable.
+    pub(super) was_handed_over: bool,
+    /// The item of the trash that gets its messages when the term ends.
+    pub(crate) trash_item: Option<QueueId>,
     /// If messages are taken from it by leases, or hidden in it.
     pub(crate) leased: Option<Box<Leased>>,
     /// If groups stay with their consumers.
@@ -276,6 +280,9 @@ impl Queue {
     /// Takes over what the ledger holds, at the beginning of a term.
     pub(crate) fn recover(&mut self, held: &QueueLedger) {
         self.next = held.next;
+        if !self.is_durable() {
+            self.rare_mut().was_handed_over = true;
+        }
         self.recover_watermark(held.watermark);
         if let Some(stream) = self.stream_mut() {
             return stream.recover(held);
@@ -547,6 +554,12 @@ impl Queue {
         self.def.lifetime == Lifetime::Durable
     }
 
+    /// Whether it is in the log: it is durable, or a handover has stored it.
+    #[inline]
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_durable() || self.rare().is_some_and(|rare| rare.was_handed_over)
+    }
+
     /// Gives out the sequences of `len` messages; returns the first.
     pub(crate) fn assign_sequences(&mut self, len: u32) -> Sequence {
         let first = self.next;
@@ -746,9 +759,9 @@ impl Queue {
     /// `first..first + len` cut where durable and volatile messages meet.
     pub(crate) fn by_durability(&self, first: Sequence, len: u64) -> Vec<(Sequence, u64, bool)> {
         if self.volatile().is_empty() {
-            return vec![(first, len, self.is_durable())];
+            return vec![(first, len, self.is_stored())];
         }
-        if !self.is_durable() {
+        if !self.is_stored() {
             return vec![(first, len, false)];
         }
         let end = first + len;

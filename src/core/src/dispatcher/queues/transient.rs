@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{QueueId, RecordFlags, Sequence};
+use isthmus_model::internal::Internal;
+use isthmus_model::{Lifetime, QueueId, RecordFlags, Sequence, Table};
 
 use super::{Queue, Queues};
-use crate::MessageRun;
 use crate::dispatcher::turn::Turn;
 use crate::policy::TransientMessages;
 use crate::runs::is_sparse;
+use crate::{MessageRun, Part};
 
 /// From this many runs on, a waiting backlog keeps no mostly unused read buffers alive.
 const COMPACTED_FROM: usize = 64;
@@ -20,13 +21,45 @@ impl Queue {
         self.is_durable()
             && (flags.has(RecordFlags::DURABLE)
                 || self.rare().is_some_and(|rare| rare.spills)
-                || self.transient_messages() == TransientMessages::Store)
+                || self.transient_messages() == TransientMessages::Store
+                || flags.has(RecordFlags::CONFIRMED) && !self.is_memory_only())
     }
 
-    /// Whether its transient messages are meant to survive a planned leader change.
+    /// Whether its policy forbids storing transient messages.
+    pub(crate) fn is_memory_only(&self) -> bool {
+        let chosen = self.policies().definition().and_then(|policy| policy.transient_messages);
+        chosen == Some(TransientMessages::Memory)
+            && self.transient_by_type != Some(TransientMessages::Store)
+    }
+
+    /// Whether it may store new transient messages, and so must keep them in order with stored ones.
     #[inline]
     pub(crate) fn keeps_transient(&self) -> bool {
         self.transient_messages() != TransientMessages::Memory
+    }
+
+    /// The messages in memory that a planned stop or leader change stores. MQTT's clients get them
+    /// with QoS 0, which forbids a second delivery.
+    pub(crate) fn runs_to_hand_over(&self) -> impl Iterator<Item = MessageRun> {
+        let from = match self.transient_by_type {
+            _ if self.is_memory_only() => self.next,
+            Some(TransientMessages::Memory) => self.delivered_below(),
+            _ => 0,
+        };
+        let parts = self.volatile().iter().filter(move |part| part.end() > from);
+        parts.filter_map(move |part| match part {
+            Part::Here(run) => Some(run.part(from, u64::MAX)),
+            Part::Paged(_) => None,
+        })
+    }
+
+    /// Whether it survives a planned leader change. A mesh's reply proxies and the holding queues
+    /// of its routes belong to links, which end with the term.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.is_stored()
+            || self.def.lifetime == Lifetime::Volatile
+                && self.is_listed()
+                && Internal::of(&self.def) != Some(Internal::Mesh)
     }
 
     #[inline]
@@ -70,6 +103,16 @@ impl Queue {
 }
 
 impl Queues {
+    /// Logs the attributes of a non-durable queue whose declaration was just logged, and from now on
+    /// their changes and the removal of its stored messages.
+    pub(crate) fn mark_stored(&mut self, turn: &mut Turn, id: QueueId) {
+        let Some(queue) = self.get_mut(id) else { return };
+        queue.rare_mut().was_handed_over = true;
+        if queue.attributes().is_some() {
+            self.change_attributes(turn, id, Table::default());
+        }
+    }
+
     /// The first sequence of accepted transient messages, or 0 to assign it when they become ready.
     /// After a promotion, only their sequences keep them ahead of later persistent ones. A
     /// deduplication key needs its message's sequence too.

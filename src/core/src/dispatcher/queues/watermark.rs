@@ -61,10 +61,10 @@ impl Queue {
     }
 
     fn can_have_watermark(&self) -> bool {
-        self.is_durable() && self.is_listed() && self.stream().is_none()
+        self.is_stored() && self.is_listed() && self.stream().is_none()
     }
 
-    fn delivered_below(&self) -> Sequence {
+    pub(super) fn delivered_below(&self) -> Sequence {
         self.checkouts.as_ref().map_or(0, |checkouts| checkouts.delivered_below)
     }
 
@@ -158,8 +158,8 @@ impl Queue {
 
     /// Logs exactly what this term has delivered.
     pub(crate) fn log_final_watermark(&mut self, turn: &mut Turn, ledger: &Ledger) {
-        let has_messages = self.stored_len(ledger) + self.pending > 0
-            || !self.volatile().is_empty() && self.keeps_transient();
+        let has_messages =
+            self.stored_len(ledger) + self.pending > 0 || self.runs_to_hand_over().next().is_some();
         if has_messages && self.can_have_watermark() {
             self.log_watermark(turn, self.delivered_below());
         }

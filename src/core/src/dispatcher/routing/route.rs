@@ -168,7 +168,7 @@ impl Router<'_> {
             if let Some(options) = dedup {
                 let (vhost, name) = (Arc::clone(vhost), Arc::clone(&def.name));
                 let is_logged = (def.durable || topology.is_stored(&vhost, &name))
-                    && record.flags.has(RecordFlags::DURABLE);
+                    && record.flags.mode() != RecordFlags::default();
                 let window = DedupScope::Exchange { vhost, name };
                 route.dedup = dedup_entry(self.turn, window, options, is_logged, batch, record);
                 if route.dedup.as_ref().is_some_and(|entry| self.routing.has_seen(self.turn, entry))

@@ -89,6 +89,67 @@ fn policies_decide_what_survives() {
 }
 
 #[test]
+fn a_confirmed_message_without_a_mode_is_stored_unless_the_policy_forbids_it() {
+    let memory = [("transient-messages", text("memory"))];
+    for (policy, expected) in [(&[][..], &["kept"][..]), (&memory, &[])] {
+        let mut rig = rig_with(policy);
+        rig.publish("app", [transient("q", "lost"), confirmed("q", "kept")]);
+        rig.run();
+        rig.crash();
+        assert_eq!(rig.drain("q"), expected);
+    }
+}
+
+/// A non-durable queue that is bound to `amq.direct`, with three messages.
+fn with_non_durable_queue(mut rig: Rig) -> Rig {
+    rig.declare("app", volatile_queue("plain"));
+    rig.bind("app", "amq.direct", "key", "plain");
+    rig.run();
+    rig.publish("app", [durable("plain", "1"), transient("plain", "2"), confirmed("plain", "3")]);
+    assert!(!rig.propose(), "nothing is logged before a handover");
+    rig
+}
+
+#[test]
+fn a_non_durable_queue_survives_handovers_with_its_bindings_and_messages() {
+    let mut rig = with_non_durable_queue(rig_with(&[]));
+    rig.open("worker");
+    rig.attach("worker", prefetching(1, "plain", 1));
+    rig.hand_over();
+    rig.open("app");
+    rig.bind("app", "amq.fanout", "", "plain");
+    rig.publish("app", [durable("key", "4").through("amq.direct")]);
+    rig.hand_over();
+    rig.open("app");
+    rig.publish("app", [durable("", "5").through("amq.fanout")]);
+    rig.open("worker");
+    rig.attach("worker", prefetching(1, "plain", 10));
+    rig.run();
+    let got = rig.got("worker");
+    assert_eq!(bodies(&got), ["1", "2", "3", "4", "5"]);
+    assert_eq!(got.iter().filter(|it| it.redelivered).count(), 1);
+    assert!(!rig.status("plain").durable);
+
+    rig.settle("worker", Outcome::Accept, &got[..4]);
+    rig.hand_over();
+    assert_eq!(rig.drain("plain"), ["5"]);
+    rig.open("app");
+    rig.delete("app", "plain");
+    rig.hand_over();
+    assert!(rig.find_status("plain").is_none());
+}
+
+#[test]
+fn a_crash_loses_a_non_durable_queue_and_the_memory_policy_its_messages() {
+    let mut rig = with_non_durable_queue(rig_with(&[]));
+    rig.crash();
+    assert!(rig.find_status("plain").is_none());
+    let mut rig = with_non_durable_queue(rig_with(&[("transient-messages", text("memory"))]));
+    rig.hand_over();
+    assert_eq!(rig.counts("plain"), (0, 0));
+}
+
+#[test]
 fn a_promoted_message_keeps_its_retry_delay_and_age() {
     let retry = [("delayed-retry-type", text("all")), ("delayed-retry-min", Value::Int(500))];
     let mut rig = rig_with(&retry);

@@ -214,9 +214,9 @@ impl Rig {
     /// Proposes the last entries of a planned handover, one for each fact.
     pub(super) fn seal(&mut self) {
         self.dispatcher.log_watermarks(&self.ledger);
-        for promotion in self.dispatcher.promotions().unwrap_or_default() {
+        for promotion in self.dispatcher.promotions(&self.ledger).0 {
             self.propose();
-            self.dispatcher.promote(promotion);
+            self.dispatcher.promote(&self.ledger, promotion);
         }
         self.propose();
     }

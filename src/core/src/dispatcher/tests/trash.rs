@@ -33,7 +33,7 @@ fn restored(rig: &mut Rig) -> Vec<String> {
 }
 
 #[test]
-fn a_purge_keeps_the_ready_messages_that_are_stored() {
+fn a_purge_keeps_the_ready_messages() {
     let stored = |body: &str, priority| durable("q", body).priority(priority).ttl_ms(100);
     let mut rig = filled(vec![
         stored("a", 1),
@@ -48,16 +48,16 @@ fn a_purge_keeps_the_ready_messages_that_are_stored() {
     rig.use_trash("anna");
     rig.purge("anna", "q");
     rig.run();
-    assert_eq!((kept(&rig), rig.counts("q")), (vec![3], (0, 1)));
+    assert_eq!((kept(&rig), rig.counts("q")), (vec![4], (0, 1)));
     let totals = rig.dispatcher.queue_totals();
     assert_eq!((totals.queues, totals.ready), (1, 0));
     rig.advance_ms(1000);
-    assert_eq!(restored(&mut rig), ["a", "d", "e"]);
+    assert_eq!(restored(&mut rig), ["a", "b", "d", "e"]);
 }
 
 #[test]
 fn only_the_next_purge_uses_the_trash() {
-    let mut rig = filled(vec![transient("q", "a")]);
+    let mut rig = filled(vec![durable("other", "a")]);
     rig.use_trash("anna");
     rig.purge("anna", "q");
     rig.publish("anna", [durable("q", "b")]);
@@ -83,6 +83,34 @@ fn a_deletion_keeps_unacknowledged_and_paged_messages_across_a_restart() {
         assert!(rig.find_status("q").is_none());
         assert_eq!(restored(&mut rig), ["a", "b", "c"]);
     }
+}
+
+#[test]
+fn a_deletion_keeps_transient_messages_between_paged_ones() {
+    let mut rig = filled(vec![durable("q", "a"), transient("q", "b"), durable("q", "c")]);
+    rig.page_out(1000, 0, |_, _| false);
+    rig.use_trash("anna");
+    rig.delete("anna", "q");
+    rig.run();
+    rig.crash();
+    assert_eq!(restored(&mut rig), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_large_non_durable_queue_enters_the_trash_in_several_entries() {
+    let mut rig = filled(vec![durable("q", "a")]);
+    rig.declare("anna", volatile_queue("memory"));
+    let sent = Vec::from_iter((0..2500).map(|number| number.to_string()));
+    for body in &sent {
+        rig.publish("anna", [transient("memory", body)]);
+        rig.run();
+    }
+    rig.use_trash("anna");
+    rig.delete("anna", "memory");
+    assert!(rig.propose() && rig.commit());
+    assert!(kept(&rig)[0] < 2500 && rig.dispatcher.has_suspended_requests());
+    rig.run();
+    assert_eq!(restored(&mut rig), sent);
 }
 
 #[test]

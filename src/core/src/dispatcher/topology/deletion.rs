@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use isthmus_model::internal::parking_queue;
 use isthmus_model::{
-    BindingDef, CommandError, Destination, Lifetime, QueueId, Reply, SessionId, Table, Time,
-    TopologyChange,
+    BindingDef, CommandError, Destination, QueueId, Reply, SessionId, Table, Time, TopologyChange,
 };
 
 use super::{DECLARATION_BYTES, Declarations, Definition, TopologyEditor};
@@ -42,7 +41,10 @@ impl TopologyEditor<'_> {
         if !self.catalog.trash.remove(&id) {
             self.stats.counters.queues_deleted += 1;
             self.stats.count_deleted(&queue);
-            self.trash_deleted(&queue);
+            self.trash_deleted(&mut queue);
+        }
+        if queue.is_stored() {
+            self.turn.proposals.add(Fact::DeleteQueue { id }, DECLARATION_BYTES);
         }
         let attributes = queue.attributes().cloned();
         self.catalog.deleted.push_back(queue);
@@ -51,7 +53,7 @@ impl TopologyEditor<'_> {
         }
     }
 
-    /// Adds the facts of a removal, as far as it was durable. Holding queues go with their exchanges.
+    /// Reports a removal, and logs that of its stored exchanges. Holding queues go with them.
     pub(super) fn log_removed(
         &mut self,
         vhost: &Arc<str>,
@@ -59,11 +61,6 @@ impl TopologyEditor<'_> {
         attributes: Option<Arc<Table>>,
     ) {
         self.catalog.note_removed(vhost, removed, attributes);
-        if let Some(queue) = &removed.queue
-            && queue.def.lifetime == Lifetime::Durable
-        {
-            self.turn.proposals.add(Fact::DeleteQueue { id: queue.id }, DECLARATION_BYTES);
-        }
         for exchange in &removed.exchanges {
             self.routing.forget_exchange(vhost, &exchange.name);
             self.stats.forget_exchange(vhost, &exchange.name);
@@ -221,7 +218,8 @@ impl Declarations<'_> {
     /// outlive a queue that only expires or loses its clients.
     fn delete_parked(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get(id) else { return };
-        let record = queue.rare().and_then(|rare| rare.trash_record.clone());
+        let record = queue.rare().and_then(|rare| rare.trash_record.as_deref());
+        let record = record.map(|deletion| Arc::new(crate::trash_record::of_parked(deletion)));
         let Some(parking) = self.parking_of(queue).map(|parking| parking.id) else { return };
         if let Some(queue) = self.queues.get_mut(parking).filter(|it| it.parked().is_some()) {
             queue.rare_mut().trash_record = record;

@@ -86,6 +86,15 @@ impl TopologyEditor<'_> {
         self.queues.mark_used(self.turn, id);
     }
 
+    /// Logs the declaration of a non-durable queue. The caller logs its bindings.
+    pub(crate) fn store_queue(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get(id) else { return };
+        let (vhost, def) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def));
+        self.catalog.topology.mark_queue_stored(&vhost, &def.name);
+        self.turn.proposals.add(Fact::DeclareQueue { vhost, id, def }, DECLARATION_BYTES);
+        self.queues.mark_stored(self.turn, id);
+    }
+
     /// Declares the holding queue of a virtual host if it has none. It comes with the first delayed
     /// message, in the same entry, and stays.
     pub(crate) fn declare_holding_queue_of_vhost(&mut self, vhost: &Arc<str>) {

@@ -36,9 +36,9 @@ use super::routing::Routing;
 use super::sessions::Sessions;
 use super::stats::Stats;
 use super::turn::{DispatcherOptions, Turn};
-use crate::Ledger;
 use crate::policy::Policies;
 use crate::topology::{Topology, TopologyError};
+use crate::{Ledger, RunMap};
 
 pub(crate) use self::declarations::Declarer;
 pub(crate) use self::definitions::is_of_definitions;
@@ -46,7 +46,7 @@ pub use self::definitions::{AuditStamp, Definition, DefinitionChange, DeletedMes
 pub(crate) use self::search::QueueSearch;
 pub(crate) use self::settings::SETTING_BYTES;
 pub(crate) use self::trash::NewItem;
-pub use self::trash::TrashItem;
+pub use self::trash::{TrashCandidate, TrashItem};
 
 /// About how many bytes a declaration has in the log.
 pub(crate) const DECLARATION_BYTES: u64 = 256;
@@ -79,6 +79,8 @@ pub(crate) struct Catalog {
     changes: Vec<DefinitionChange>,
     /// The items of the trash.
     trash: BTreeSet<QueueId>,
+    /// Items that still lack these transient messages of a deleted queue.
+    filling: VecDeque<(NewItem, Box<RunMap>)>,
     /// The sessions whose next purge or deletion uses the trash.
     trash_records: BTreeMap<SessionId, Table>,
 }
@@ -123,6 +125,7 @@ impl Catalog {
             removed_in_steps: BTreeMap::new(),
             changes: Vec::new(),
             trash: BTreeSet::new(),
+            filling: VecDeque::new(),
             trash_records: BTreeMap::new(),
         }
     }
@@ -152,6 +155,7 @@ impl Catalog {
         self.policy_round.is_under_way()
             || self.has_dying()
             || !self.deleted.is_empty()
+            || self.is_filling_trash()
             || !self.rebinding.is_empty()
     }
 

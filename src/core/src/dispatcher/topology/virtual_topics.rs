@@ -126,9 +126,9 @@ impl TopologyEditor<'_> {
         if let (None, Some(topic)) = (queue.topic_by_policy(), by_name) {
             bindings.push(binding(&queue.def.name, topic, BY_NAME));
         }
-        let (vhost, is_durable) = (Arc::clone(&queue.vhost), queue.is_durable());
+        let (vhost, is_stored) = (Arc::clone(&queue.vhost), queue.is_stored());
         for def in bindings {
-            if self.catalog.topology.bind(&vhost, &def) == Ok(Declared::New) && is_durable {
+            if self.catalog.topology.bind(&vhost, &def) == Ok(Declared::New) && is_stored {
                 let vhost = Arc::clone(&vhost);
                 self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
             }

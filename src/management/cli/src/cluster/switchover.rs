@@ -16,9 +16,8 @@ const SERVING_WITHIN: Duration = Duration::from_secs(600);
 
 const PAUSED: &str = "bridges and outgoing deliveries are paused until `isthmus resume-outgoing`";
 
-const NOT_REPLICATED: &str = "messages that stay in memory are lost, as in a rolling restart: those \
-    in non-durable queues, MQTT's QoS 0 messages, and transient messages with the policy \
-    transient-messages=memory";
+const NOT_REPLICATED: &str = "as in a rolling restart, exclusive queues are lost, and so are \
+    transient messages with the policy transient-messages=memory";
 
 impl Node<'_> {
     /// Stops all clients, and waits until the running replicas have everything.

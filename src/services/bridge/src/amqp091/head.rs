@@ -12,7 +12,13 @@ use crate::message::Message;
 /// Encodes the properties. Brokers refuse a `user-id` that is not the publisher's, so it travels as a
 /// header unless the bridge `trusts_user_id`.
 pub(crate) fn encode(message: &Message, trusts_user_id: bool) -> Vec<u8> {
-    let head = from_neutral(&message.properties);
+    let mut head = from_neutral(&message.properties);
+    // With mode 1, the receiving broker would confirm it without storing it.
+    if message.stated_mode().is_none()
+        && let Ok(fields) = Fields::read(&head)
+    {
+        head = Fields { delivery_mode: None, ..fields }.write();
+    }
     match &message.head {
         Some((EncodingId::AMQP_0_9_1, original)) => {
             restore(&head, original, message, trusts_user_id).unwrap_or(head)

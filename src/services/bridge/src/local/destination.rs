@@ -153,7 +153,7 @@ fn relayed_batch_of(
         let mut options = RecordOptions {
             ttl_ms: properties.expiry_ms.map_or(NO_TTL, |ms| TtlMs::new(ms.min(TTL_MS_MAX))),
             priority: properties.priority.unwrap_or(0),
-            flags: if properties.durable { flags.with(RecordFlags::DURABLE) } else { flags },
+            flags: flags.with(RecordFlags::of_mode(message.stated_mode(), true)),
         };
         // The old broker of a move has verified the user.
         let trusts_user_id = cx.definition.migration.is_some()

@@ -194,6 +194,7 @@ pub(super) fn convert(delivery: &Delivery, encodings: Encodings, now_ms: u64) ->
         properties,
         head: Some((batch.encoding, head)),
         keeps_head: annotations.is_none() && !record.flags.has(RecordFlags::MORE_KEYS),
+        omits_mode: record.flags.has(RecordFlags::CONFIRMED).then_some(true),
         body: slice(record.body),
         retain: record.flags.has(RecordFlags::RETAIN),
         redelivered: delivery.redelivered,

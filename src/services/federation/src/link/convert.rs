@@ -162,7 +162,8 @@ impl Converter {
         let Some(headers) = self.headers(fields.headers.unwrap_or_default(), delivery)? else {
             return Ok(None);
         };
-        let mut flags = if parsed.durable { RecordFlags::DURABLE } else { RecordFlags::default() };
+        // The link acknowledges it upstream once it is confirmed here.
+        let mut flags = RecordFlags::of_mode(parsed.durable, true);
         let (exchange, routing_key) = match self.kind {
             LinkKind::Exchange => {
                 if parsed.more_keys && parsed.check_more_keys(&delivery.head).is_ok() {

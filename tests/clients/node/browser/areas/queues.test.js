@@ -265,7 +265,7 @@ test('task: delete a queue and undo it', async () => {
   await open(s.page, 'overview')
   await visitQueue('made/here')
   await press('Delete queue')
-  await see('can restore the queue, its bindings and its stored messages from the trash.')
+  await see('can restore the queue, its bindings and its messages from the trash.')
   assert.ok(await s.dialog.getByRole('button', { name: 'Delete' }).isDisabled(), 'the name must be typed first')
   await s.dialog.getByLabel('to confirm').fill('made/here')
   await submit('Delete')

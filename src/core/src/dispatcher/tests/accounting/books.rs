@@ -395,6 +395,8 @@ impl Books {
                         (copy.arrived_ms, copy.failures) =
                             (copy.since_ms, (*delivery_count).into());
                         copy.was_delivered = self.term.delivered.contains(&(*queue, *sequence));
+                        let account = self.accounts.get_mut(queue).unwrap();
+                        account.opening += u64::from(account.def.name.starts_with(TRASH_PREFIX));
                     }
                 }
                 Fact::FanOut(fan_out) => self.fan_outs.push(Arc::clone(fan_out)),

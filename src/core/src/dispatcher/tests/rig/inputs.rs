@@ -19,7 +19,12 @@ pub(crate) fn durable(queue: &str, body: impl Into<String>) -> Message {
     Message { flags: RecordFlags::DURABLE, ..transient(queue, body) }
 }
 
-/// A message to a queue that no restart survives.
+/// A message without a delivery mode, whose publisher waits for a confirm.
+pub(crate) fn confirmed(queue: &str, body: impl Into<String>) -> Message {
+    Message { flags: RecordFlags::CONFIRMED, ..transient(queue, body) }
+}
+
+/// A transient message to a queue.
 pub(crate) fn transient(queue: &str, body: impl Into<String>) -> Message {
     Message {
         exchange: String::new(),

@@ -62,7 +62,11 @@ pub(super) async fn post(
         }
         _ => head(encodings, &properties)?,
     };
-    let batch = batch_with_head(&head, exchange, &body.routing_key, &properties, &payload)?;
+    let mut batch = batch_with_head(&head, exchange, &body.routing_key, &properties, &payload)?;
+    if !body.properties.contains_key("delivery_mode") {
+        // The response is a confirm.
+        batch.records[0].flags = batch.records[0].flags.with(RecordFlags::CONFIRMED);
+    }
     let exceptions = client.publish(Arc::new(batch)).await?;
     match exceptions.first().map(|exception| exception.refusal) {
         None => Ok(Json(PublishOutcome { routed: true })),

@@ -1,19 +1,15 @@
 //! Decides whether a purge or a deletion uses the trash.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use isthmus_api::trash::{TrashOperation, TrashPreview};
-use isthmus_broker::Client;
 use isthmus_broker::topology::is_service_queue;
+use isthmus_broker::{Client, TrashCandidate, trash_record};
 use isthmus_contract::{Command, ManageOp};
-use isthmus_model::internal::{Internal, parked_from, parking_queue};
-use isthmus_model::{QueueDef, Table};
+use isthmus_model::internal::{Internal, parked_from};
 use serde::Deserialize;
 
 use super::keeper::DISK_MARGIN;
-use super::record;
 use crate::api::caller::Caller;
 use crate::api::findings::words::bytes;
 use crate::api::view::spawn_blocking;
@@ -26,32 +22,15 @@ pub(crate) struct Permanence {
     permanent: Option<bool>,
 }
 
-/// A durable queue.
-struct Stored {
-    def: Arc<QueueDef>,
-    attributes: Arc<Table>,
-    bytes: u64,
-    /// The size of its parked messages, which are deleted with it.
-    parked_bytes: u64,
-    transient_messages: u64,
-}
-
 impl Api {
-    async fn stored_queue(&self, vhost: &str, name: &str) -> Result<Option<Stored>, ApiError> {
+    async fn trash_candidate(
+        &self,
+        vhost: &str,
+        name: &str,
+    ) -> Result<Option<TrashCandidate>, ApiError> {
         let (vhost, name) = (vhost.to_owned(), name.to_owned());
         self.inspect(move |leader| {
-            let (status, stats) = leader.dispatcher().queue_status(&vhost, &name)?;
-            let stored = leader.ledger().queue(status.id)?;
-            let messages = stats.ready + stats.unacked + stats.delayed;
-            let parking = leader.dispatcher().topology().queue(&vhost, &parking_queue(&name)).ok();
-            let parked = parking.and_then(|entry| leader.ledger().queue(entry.id));
-            Some(Stored {
-                parked_bytes: parked.map_or(0, |parked| parked.stored_bytes()),
-                def: Arc::clone(&stored.def),
-                attributes: Arc::clone(&stored.attributes),
-                bytes: stored.stored_bytes(),
-                transient_messages: messages.saturating_sub(stored.runs.len()),
-            })
+            leader.dispatcher().trash_candidate(leader.ledger(), &vhost, &name)
         })
         .await
     }
@@ -59,11 +38,11 @@ impl Api {
     /// Why the trash would not keep a queue.
     async fn why_permanent(
         &self,
-        queue: Option<&Stored>,
+        queue: Option<&TrashCandidate>,
         operation: TrashOperation,
     ) -> Result<Option<String>, ApiError> {
         let limits = self.trash.limits();
-        let Some(queue) = queue else { return Ok(Some("the queue is not durable".to_owned())) };
+        let Some(queue) = queue else { return Ok(Some("the queue does not exist".to_owned())) };
         let is_internal = !matches!(
             Internal::of(&queue.def),
             None | Some(Internal::DeadLetters | Internal::Parked)
@@ -102,7 +81,7 @@ impl Api {
         if permanent == Some(true) {
             return Ok(());
         }
-        let queue = self.stored_queue(vhost, name).await?;
+        let queue = self.trash_candidate(vhost, name).await?;
         if let Some(why) = self.why_permanent(queue.as_ref(), operation).await? {
             return match permanent {
                 None => Ok(()),
@@ -116,12 +95,12 @@ impl Api {
             (leader.dispatcher().topology().clone(), leader.dispatcher().unix_time())
         });
         let (topology, now) = read.await?;
-        let mut record = record::new(caller.user.name(), now.as_millis(), queue.bytes);
+        let mut record = trash_record::new(caller.user.name(), now.as_millis(), queue.bytes);
         if operation == TrashOperation::Delete && parked_from(name).is_none() {
-            record::add_parked(&mut record, queue.parked_bytes);
+            trash_record::add_parked(&mut record, queue.parked_bytes);
             let vhost = vhost.to_owned();
             let adding = spawn_blocking(move || {
-                record::add_definition(
+                trash_record::add_definition(
                     &mut record,
                     &topology,
                     &vhost,
@@ -151,12 +130,12 @@ pub(super) async fn preview(
 ) -> Result<Json<TrashPreview>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     api.view().await?.topology.queue(&vhost, &name).map_err(|_| ApiError::NotFound)?;
-    let queue = api.stored_queue(&vhost, &name).await?;
+    let queue = api.trash_candidate(&vhost, &name).await?;
     let reason = api.why_permanent(queue.as_ref(), operation).await?;
     Ok(Json(TrashPreview {
         kept: reason.is_none(),
         reason,
         retention_seconds: api.trash.limits().retention.as_secs(),
-        transient_messages: queue.map_or(0, |queue| queue.transient_messages),
+        transient_messages: queue.map_or(0, |queue| queue.omitted),
     }))
 }

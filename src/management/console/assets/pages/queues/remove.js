@@ -36,7 +36,7 @@ async function trashChoice(all, operation) {
   return {
     content: [
       kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, an administrator can restore `,
-        operation === 'delete' ? 'the queue, its bindings and its stored messages' : 'the stored messages', ' from the trash.',
+        operation === 'delete' ? 'the queue, its bindings and its messages' : 'the messages', ' from the trash.',
         transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`),
       lost > 0 && el('p', {}, el('b', {}, `The messages${kept.length > 0 ? ` of ${counted(lost, 'queue')}` : ''} cannot be restored`),
         reason ? `: ${reason}.` : '.'),
