@@ -762,6 +762,12 @@ impl Broker {
         self.inspect(|leader| leader.dispatcher().largest_in_memory()).await.unwrap_or_default()
     }
 
+    /// Call it before stopping the services of a node that stops, so that their auto-delete queues
+    /// stay and their deliveries do not count as failed.
+    pub fn report_stop(&self) {
+        self.0.driver.submit(Input::Inspect(Box::new(Engine::report_stop)));
+    }
+
     /// Ends deliveries for good, and gives consumers a moment to finish. Call it before closing the
     /// connections of a node that stops.
     pub async fn prepare_to_stop(&self) {

@@ -398,7 +398,7 @@ impl Connection {
         let was_open = !self.session.is_closed() && self.session.close_reason().is_none();
         self.session.handle_timeout(now);
         if was_open && self.session.close_reason().is_some() {
-            self.report_disconnect(Disconnect::Timeout);
+            self.report_disconnect(self.unless_node_is_silent(Disconnect::Timeout));
         }
         true
     }
@@ -716,7 +716,7 @@ impl Connection {
                 Ok(Poll::Ready(())) => return Poll::Ready(Ok(())),
                 Err(error) => {
                     if error.kind() == io::ErrorKind::NetworkDown {
-                        self.report_disconnect(Disconnect::Interrupted);
+                        self.report_disconnect(self.unless_node_is_silent(Disconnect::Interrupted));
                     }
                     self.end_input();
                     self.rare().broken = Some(error);

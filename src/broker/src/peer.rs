@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use isthmus_cluster::peer::TunnelHealth;
 use isthmus_contract::LoginTarget;
 
 /// The other end of a connection.
@@ -16,6 +17,8 @@ pub struct Peer {
     pub anonymous_user: Option<Arc<str>>,
     /// The STOMP dialect of its listener.
     pub stomp_dialect: StompDialect,
+    /// Set if a standby forwards it.
+    pub tunnel: Option<TunnelHealth>,
     /// Set only for a login, and only if the protocol tells it by then.
     pub login_target: Option<Box<LoginTarget>>,
     /// Set only for a login whose caller logs failures. It receives the cause, which the client must
@@ -65,6 +68,7 @@ impl Peer {
             tls: None,
             anonymous_user: None,
             stomp_dialect: StompDialect::default(),
+            tunnel: None,
             login_target: None,
             login_failure: None,
         }

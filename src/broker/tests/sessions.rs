@@ -38,7 +38,11 @@ fn open(token: Token, client: &str, expiry_ms: u64) -> OpenSession {
 }
 
 fn will(exchange: &str, key: &str, body: &str) -> Option<Will> {
-    Some(Will { batch: batch(exchange, key, &[body.as_bytes().to_vec()]), delay_ms: 0 })
+    Some(Will {
+        batch: batch(exchange, key, &[body.as_bytes().to_vec()]),
+        delay_ms: 0,
+        keep_alive_s: 0,
+    })
 }
 
 fn own_queue(name: &str) -> QueueDef {

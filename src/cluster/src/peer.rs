@@ -169,6 +169,6 @@ pub use self::{
     succession::Succession,
     tcp::{TcpDial, TcpListen},
     tls::{PeerTls, TlsError},
-    tunnel::StreamStatus,
+    tunnel::{StreamStatus, TunnelHealth},
 };
 pub(crate) use self::{last_contact::LastContact, replica::Cutoff};

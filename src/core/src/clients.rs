@@ -59,7 +59,7 @@ pub enum ClientChange {
     },
     /// It was closed, or a closed one was changed.
     Closed {
-        /// Since when, in log time.
+        /// Since when, in log time. If the client may have seen no close, this is [`Client::notices_at`].
         at: Time,
         /// Whether a node has stopped or failed, rather than the client.
         lost: bool,
@@ -107,6 +107,13 @@ pub struct Client {
 }
 
 impl Client {
+    /// By when the client has noticed that its node fell silent `at` this time: it sends a ping
+    /// after one keep alive, and waits another for the response.
+    pub(crate) fn notices_at(&self, at: Time) -> Time {
+        let keep_alive_s = self.will.as_ref().map_or(0, |will| will.keep_alive_s);
+        at + 2 * Duration::from_secs(keep_alive_s.into())
+    }
+
     /// About the leader's memory for it and its queues, without messages. Most notes are
     /// subscriptions, which also have a binding.
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -306,13 +313,14 @@ impl Clients {
         }
     }
 
-    /// Another leader's term begins at log time `at`: every connection is lost.
+    /// Another leader's term begins at log time `at`: every connection is lost. After a crash, the
+    /// clients may have seen no close. A handover has closed the sessions for which that matters.
     pub(crate) fn lose_connections(&mut self, at: Time) {
         let connected = self.map.iter().filter(|(_, c)| c.presence == Presence::Connected);
         let keys: Vec<ClientKey> =
             connected.take(self.connected).map(|(key, _)| key.clone()).collect();
         for key in &keys {
-            self.change(key, |client| client.presence = Presence::Lost(at));
+            self.change(key, |client| client.presence = Presence::Lost(client.notices_at(at)));
         }
         self.connected = 0;
     }
@@ -321,5 +329,5 @@ impl Clients {
 /// A will with a chunk of its own, so that it does not keep a read buffer alive.
 fn on_its_own(will: &Will) -> Will {
     let batch = Arc::new(will.batch.compacted(0, will.batch.records.len() as u32));
-    Will { batch, delay_ms: will.delay_ms }
+    Will { batch, ..*will }
 }

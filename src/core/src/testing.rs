@@ -38,6 +38,8 @@ pub(crate) fn cases(count: u32) -> u32 {
 pub(crate) enum Fault {
     /// The consumers that wait for a shared limit are woken in no fair order.
     UnorderedWaiters,
+    /// The deliveries that a session requeues when its node stops count as failed.
+    CountedStops,
     /// An operator's deletions count as acknowledgements.
     UncountedDeletions,
     /// What the broker gives up on is discarded.

@@ -58,6 +58,8 @@ pub struct Will {
     /// Milliseconds from the end of the connection until it is published; sooner if the session
     /// ends before, and not at all if the client is back before.
     pub delay_ms: u64,
+    /// The client's keep alive, or 0. If its node falls silent, only that tells it to reconnect.
+    pub keep_alive_s: u16,
 }
 
 /// Something that a protocol notes in a session, durably if the session is kept: a key of its own

@@ -149,7 +149,7 @@ pub struct QueueDescription {
     pub ready: u64,
     /// Messages that somebody has taken or was delivered.
     pub taken: u64,
-    /// Messages that were sent with a delay which lasts.
+    /// Messages that wait for a delay or a retry, and dead letters that it holds.
     pub delayed: u64,
     /// What was set on it
     /// ([`TopologyChange::SetQueueAttributes`](crate::TopologyChange::SetQueueAttributes)).

@@ -34,8 +34,10 @@ pub enum Disconnect {
     Normal,
     /// The socket was closed or failed before that.
     Lost,
-    /// The node that forwarded it was lost.
+    /// Its node has failed, or has lost contact with the cluster.
     Interrupted,
+    /// The node that forwards it no longer responds, and may not have closed it.
+    NodeSilent,
     /// The client was silent for too long.
     Timeout,
     /// A protocol error or a refused request.
@@ -51,7 +53,9 @@ impl Disconnect {
     pub fn name(self) -> &'static str {
         match self {
             Disconnect::Normal => "normal",
-            Disconnect::Lost | Disconnect::Interrupted => "connection_lost",
+            Disconnect::Lost | Disconnect::Interrupted | Disconnect::NodeSilent => {
+                "connection_lost"
+            }
             Disconnect::Timeout => "timeout",
             Disconnect::Error => "error",
             Disconnect::Blocked => "blocked",

@@ -97,7 +97,7 @@ impl Counts {
             sent: counters.delivered,
             dropped: counters.dropped,
             inflight: queues.unacked,
-            stored: queues.ready + queues.unacked + retained.messages,
+            stored: queues.messages() + retained.messages,
             stored_bytes: queues.ready_bytes + retained.bytes,
             subscriptions: topology.vhosts().into_iter().map(|v| bindings(v) as u64).sum(),
             retained: retained.messages,

@@ -95,7 +95,7 @@ def test_a_will_outlives_the_leader_that_had_it(cluster, name):
     heir.connect()
     heir.subscribe(name)
     will = {"topic": name, "payload": b"gone", "qos": 1}
-    dying = Client(cluster.leader().ports["mqtt"], client_id=name, will=will).connect()
+    dying = Client(cluster.leader().ports["mqtt"], client_id=name, will=will, keepalive=2).connect()
     killed = cluster.leader()
     cluster.kill(killed.number)
     for client in (heir, dying):

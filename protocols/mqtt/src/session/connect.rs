@@ -254,12 +254,12 @@ impl MqttSession {
                 .will
                 .as_ref()
                 .filter(|will| !is_system(will.topic))
-                .map(|will| Box::new(self.will_of(will))),
+                .map(|will| Box::new(self.will_of(will, connect.keep_alive_s))),
         }
     }
 
     /// A will as the broker keeps it [MQTT-3.1.2-7].
-    fn will_of(&self, will: &codec::Will<'_>) -> Will {
+    fn will_of(&self, will: &codec::Will<'_>, keep_alive_s: u16) -> Will {
         let batch = store(&Message::of_will(will), &self.config.exchange);
         let retained: &[usize] = if will.retain { &[0] } else { &[] };
         let delay_s = will.properties.find(|p| match p {
@@ -269,6 +269,7 @@ impl MqttSession {
         Will {
             batch: Arc::new(retaining(Arc::unwrap_or_clone(batch), retained)),
             delay_ms: u64::from(delay_s.unwrap_or(0)) * 1000,
+            keep_alive_s: self.peer.keep_alive_s.unwrap_or(keep_alive_s),
         }
     }
 

@@ -110,7 +110,7 @@ pub struct QueueDetails {
     /// Absent if it has no parked messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parked: Option<ParkedMessages>,
-    /// Absent for exclusive queues.
+    /// The part of `messages` that waits for a delay or a retry. Absent for exclusive queues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_delayed: Option<u64>,
     /// As stored. Absent for exclusive queues.

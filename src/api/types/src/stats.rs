@@ -36,6 +36,7 @@ pub struct RateSample {
 /// The messages in one queue, or in all queues and streams.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QueueLengths {
+    /// Ready, unacknowledged and delayed messages, including those that wait for a retry.
     pub messages: u64,
     pub messages_details: RateDetails,
     pub messages_ready: u64,

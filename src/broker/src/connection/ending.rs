@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use isthmus_cluster::peer::TunnelHealth;
 use isthmus_contract::Event;
 use isthmus_model::presence::Disconnect;
 use isthmus_model::{CommandError, Token};
@@ -114,6 +115,12 @@ impl Connection {
                 closes: false,
             });
         }
+    }
+
+    /// A standby that no longer responds makes its clients look silent, and cannot close them.
+    pub(super) fn unless_node_is_silent(&self, reason: Disconnect) -> Disconnect {
+        let tunnel = self.registered.connection.peer.tunnel.as_ref();
+        if tunnel.is_some_and(TunnelHealth::is_silent) { Disconnect::NodeSilent } else { reason }
     }
 
     /// The socket was closed by the client, or has failed.

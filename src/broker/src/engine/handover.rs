@@ -73,6 +73,7 @@ impl Engine {
             }
             self.propose_enough();
         }
+        self.log_closed_clients();
         self.propose(usize::MAX);
         Ok(bytes)
     }

@@ -1,7 +1,7 @@
-//! A leader that has had no majority for `cluster.hold` (ADR 7).
+//! A leader that disconnects its clients: it stops, or has had no majority for `cluster.hold` (ADR 7).
 //!
-//! To clients and services, it is no longer the leader. But it keeps its dispatcher, and with it the
-//! transient messages, in case the majority returns without an election.
+//! In such an outage, it is no longer the leader to clients and services. But it keeps its dispatcher,
+//! and with it the transient messages, in case the majority returns without an election.
 
 use isthmus_model::SessionId;
 use isthmus_model::presence::Disconnect;
@@ -63,6 +63,24 @@ impl Engine {
         }
     }
 
+    /// See [`isthmus_core::Dispatcher::report_stop`].
+    pub(crate) fn report_stop(&mut self) {
+        if let Role::Leading(leading) = &mut self.role {
+            leading.dispatcher.report_stop();
+        }
+    }
+
+    /// Logs that a handover closes the connections, so that their wills wait only for the grace period.
+    pub(super) fn log_closed_clients(&mut self) {
+        let Role::Leading(leading) = &self.role else { return };
+        for key in leading.dispatcher.clients_to_close() {
+            if let Role::Leading(leading) = &mut self.role {
+                leading.dispatcher.log_client_closed(&key);
+            }
+            self.propose_enough();
+        }
+    }
+
     /// Closes the disconnected sessions. To be called in each turn with the lease, before dispatching.
     pub(super) fn clean_up_outage(&mut self) {
         let Role::Leading(leading) = &mut self.role else { return };
@@ -74,8 +92,6 @@ impl Engine {
         }
         for session in std::mem::take(&mut outage.disconnected) {
             let Role::Leading(leading) = &mut self.role else { return };
-            leading.dispatcher.keep_durable_queues_of(session);
-            // As for the clients of a failed standby: wills wait, and nothing is dead-lettered.
             let input =
                 Input::Disconnect { session, reason: Disconnect::Interrupted, closes: true };
             leading.session(&self.state_machine.ledger, false, input);

@@ -1,6 +1,7 @@
 //! Tunnels: lasting HTTP/2 connections that carry one stream for each forwarded client (ADR 47).
 
 mod buffers;
+mod health;
 mod read_ahead;
 mod stream;
 
@@ -11,12 +12,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use h2::{Ping, PingPong, client::SendRequest};
+use h2::{Ping, PingPong, Reason, client::SendRequest};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep};
 
 pub(super) use self::buffers::Buffers;
 use self::buffers::WINDOW_MAX;
+pub use self::health::TunnelHealth;
 use self::read_ahead::ReadAhead;
 pub use self::stream::StreamStatus;
 pub(super) use self::stream::TunnelStream;
@@ -36,6 +38,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Intervals are counted, not timed, because the whole host may have been paused.
 const MISSED_PINGS_MAX: u32 = 5;
+
+/// Resets the stream of a client that the standby has disconnected on its own.
+const INTERRUPTED: Reason = Reason::CONNECT_ERROR;
 
 /// h2's two builders share no trait.
 macro_rules! builder {
@@ -66,6 +71,7 @@ impl Tunnel {
         let handshake = builder!(client, window).handshake(ReadAhead::new(io));
         let (requests, mut connection) = handshake.await.map_err(broken)?;
         let mut upkeep = Upkeep::new(connection.ping_pong(), Arc::clone(&buffers), window);
+        let state = TunnelState::new(Side::Standby, buffers, upkeep.health.clone());
         let driver = isthmus_tasks::reported("tunnel", async move {
             let ended = poll_fn(|cx| {
                 upkeep.poll(cx, |window| connection.set_initial_window_size(window))?;
@@ -76,7 +82,6 @@ impl Tunnel {
             }
         })
         .spawn();
-        let state = TunnelState::new(Side::Standby, buffers);
         Ok(Tunnel { requests, state, driver: driver.abort_handle() })
     }
 
@@ -116,7 +121,7 @@ pub(super) async fn serve(
     let handshake = tokio::time::timeout(PING_INTERVAL * MISSED_PINGS_MAX, handshake);
     let mut connection = handshake.await?.map_err(broken)?;
     let mut upkeep = Upkeep::new(connection.ping_pong(), Arc::clone(&buffers), window);
-    let state = TunnelState::new(Side::Leader, buffers);
+    let state = TunnelState::new(Side::Leader, buffers, upkeep.health.clone());
     poll_fn(|cx| {
         upkeep.poll(cx, |window| connection.set_initial_window_size(window))?;
         while let Some(accepted) = ready!(connection.poll_accept(cx)) {
@@ -135,6 +140,7 @@ pub(super) async fn serve(
 struct Upkeep {
     pings: PingPong,
     missed_pings: u32,
+    health: TunnelHealth,
     timer: Pin<Box<Sleep>>,
     buffers: Arc<Buffers>,
     window: u32,
@@ -143,7 +149,8 @@ struct Upkeep {
 impl Upkeep {
     fn new(pings: Option<PingPong>, buffers: Arc<Buffers>, window: u32) -> Upkeep {
         let pings = pings.expect("taken once for each connection");
-        Upkeep { pings, missed_pings: 0, timer: Box::pin(sleep(PING_INTERVAL)), buffers, window }
+        let (health, timer) = (TunnelHealth::default(), Box::pin(sleep(PING_INTERVAL)));
+        Upkeep { pings, missed_pings: 0, health, timer, buffers, window }
     }
 
     /// Call this before polling the connection, which sends what it has queued.
@@ -158,6 +165,7 @@ impl Upkeep {
             self.ping(cx)?;
             is_due = true;
         }
+        self.take_pong(cx);
         // Each change visits all streams, so windows shrink at once but grow only periodically.
         let wanted = self.buffers.receive_window();
         let is_outdated = wanted < self.window || is_due && wanted > self.window;
@@ -168,13 +176,21 @@ impl Upkeep {
         Ok(())
     }
 
-    fn ping(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self.pings.poll_pong(cx).is_ready() {
+    fn take_pong(&mut self, cx: &mut Context<'_>) {
+        if self.missed_pings > 0 && matches!(self.pings.poll_pong(cx), Poll::Ready(Ok(_))) {
             self.missed_pings = 0;
+            self.health.pong_received();
         }
+    }
+
+    fn ping(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.take_pong(cx);
         self.missed_pings += 1;
         match self.missed_pings {
-            1 => self.pings.send_ping(Ping::opaque()).map_err(broken),
+            1 => {
+                self.health.ping_sent();
+                self.pings.send_ping(Ping::opaque()).map_err(broken)
+            }
             ..=MISSED_PINGS_MAX => Ok(()),
             _ => Err(late("a ping")),
         }
@@ -185,7 +201,8 @@ fn broken(error: h2::Error) -> io::Error {
     io::Error::new(kind_of(&error), error)
 }
 
-/// `NetworkDown` tells the leader that the tunnel has failed, and not the client.
+/// `NetworkDown` tells the leader that the cluster has ended the connection, and not the client.
 fn kind_of(error: &h2::Error) -> io::ErrorKind {
-    if error.is_reset() { io::ErrorKind::ConnectionReset } else { io::ErrorKind::NetworkDown }
+    let is_by_client = error.is_reset() && error.reason() != Some(INTERRUPTED);
+    if is_by_client { io::ErrorKind::ConnectionReset } else { io::ErrorKind::NetworkDown }
 }

@@ -16,11 +16,7 @@ pub(super) fn put_client(out: &mut Vec<u8>, key: &ClientKey, change: &ClientChan
             out.push(0);
             put_bytes(out, user.as_bytes());
             put_uint(out, *expiry_ms);
-            out.push(u8::from(will.is_some()));
-            if let Some(Will { batch, delay_ms }) = will {
-                put_records(out, batch, &[(0, batch.records.len() as u32)]);
-                put_uint(out, *delay_ms);
-            }
+            put_will(out, will.as_ref());
         }
         ClientChange::Closed { at, lost, expiry_ms, keeps_will } => {
             out.extend([1, u8::from(*lost), u8::from(*keeps_will)]);
@@ -53,11 +49,7 @@ pub(super) fn put_client(out: &mut Vec<u8>, key: &ClientKey, change: &ClientChan
 pub(super) fn client(r: &mut Reader<'_>) -> Result<(ClientKey, ClientChange), DecodeError> {
     let key = ClientKey { vhost: r.arc_str()?, client: r.arc_str()? };
     let change = match r.u8()? {
-        0 => ClientChange::Opened {
-            user: r.arc_str()?,
-            expiry_ms: r.uint()?,
-            will: if r.bool()? { Some(will(r)?) } else { None },
-        },
+        0 => ClientChange::Opened { user: r.arc_str()?, expiry_ms: r.uint()?, will: will(r)? },
         1 => {
             let (lost, keeps_will) = (r.bool()?, r.bool()?);
             ClientChange::Closed { at: Time(r.uint()?), lost, expiry_ms: r.uint()?, keeps_will }
@@ -71,12 +63,29 @@ pub(super) fn client(r: &mut Reader<'_>) -> Result<(ClientKey, ClientChange), De
     Ok((key, change))
 }
 
-fn will(r: &mut Reader<'_>) -> Result<Will, DecodeError> {
+/// A will without a keep alive is encoded as in format 6.
+fn put_will(out: &mut Vec<u8>, will: Option<&Will>) {
+    let Some(Will { batch, delay_ms, keep_alive_s }) = will else { return out.push(0) };
+    out.push(if *keep_alive_s == 0 { 1 } else { 2 });
+    if *keep_alive_s > 0 {
+        put_uint(out, (*keep_alive_s).into());
+    }
+    put_records(out, batch, &[(0, batch.records.len() as u32)]);
+    put_uint(out, *delay_ms);
+}
+
+fn will(r: &mut Reader<'_>) -> Result<Option<Will>, DecodeError> {
+    let keep_alive_s = match r.u8()? {
+        0 => return Ok(None),
+        1 => 0,
+        2 => u16::try_from(r.uint()?).map_err(|_| r.error("a keep alive that is too long"))?,
+        _ => return Err(r.error("an unknown kind of will: a newer Isthmus wrote it")),
+    };
     let batch = records(r)?;
     if batch.records.len() != 1 {
         return Err(r.error("a will that is not one message"));
     }
-    Ok(Will { batch, delay_ms: r.uint()? })
+    Ok(Some(Will { batch, delay_ms: r.uint()?, keep_alive_s }))
 }
 
 fn note(r: &mut Reader<'_>) -> Result<Note, DecodeError> {

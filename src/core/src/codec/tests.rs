@@ -81,7 +81,8 @@ fn same(read: &Fact, written: &Fact) -> Result<(), TestCaseError> {
         ) => {
             prop_assert_eq!((k, user, expiry_ms), (l, u, e));
             let said = |will: &Option<Will>| {
-                will.as_ref().map(|will| (message(&will.batch, 0), will.delay_ms))
+                will.as_ref()
+                    .map(|will| (message(&will.batch, 0), will.delay_ms, will.keep_alive_s))
             };
             prop_assert_eq!(said(will), said(w));
         }

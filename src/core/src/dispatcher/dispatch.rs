@@ -211,6 +211,7 @@ impl Dispatcher {
             }
             self.declarations().delete_if_unused(queue);
             self.delete_if_idle(queue, &mut awaited);
+            self.trash_if_abandoned(ledger, queue);
             self.clean_up_deleted_queues();
             self.queues.mark_dirty(queue);
         }

@@ -159,6 +159,7 @@ impl Dispatcher {
         dispatcher.topology_editor().recover(ledger);
         dispatcher.watch_events();
         dispatcher.finish_deletions(ledger);
+        dispatcher.await_consumers();
         dispatcher.report_reset(ledger);
         dispatcher
     }
@@ -278,6 +279,7 @@ impl Dispatcher {
     /// Clients could not connect until now, so their time to reconnect starts again.
     pub fn restart_reconnect_grace(&mut self) {
         self.clients.restart_grace(self.turn.clock.log);
+        self.cleanup.outage_ended_at = Some(self.turn.clock.monotonic);
     }
 
     /// Pauses recurring jobs while a memory or disk alarm blocks publishers.

@@ -44,7 +44,7 @@ impl Dispatcher {
             is_single_active: options.single_active_consumer,
             is_grouped: queue.owners().is_some() || queue.ready.groups().is_some(),
             is_timer: options.message_ttl_ms.is_some() && options.dead_letter_exchange.is_some(),
-            messages: stats.ready + stats.unacked + stats.delayed,
+            messages: stats.messages(),
         })
     }
 }

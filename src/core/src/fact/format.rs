@@ -2,6 +2,7 @@
 
 use isthmus_model::{ExchangeKind, Lifetime, SettingKind};
 
+use crate::clients::ClientChange;
 use crate::stream::StreamChange;
 use crate::{FORMAT_6, FORMAT_NEWEST, Fact};
 
@@ -12,6 +13,11 @@ impl Fact {
     /// Nothing here is a wildcard, so that each new variant must be given its format.
     pub fn format(&self) -> u32 {
         match self {
+            Fact::Client { change: ClientChange::Opened { will: Some(will), .. }, .. }
+                if will.keep_alive_s > 0 =>
+            {
+                crate::FORMAT_NEWEST
+            }
             Fact::Reads { .. }
             | Fact::Format { .. }
             | Fact::Term(_)

@@ -194,9 +194,8 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             if before.as_ref().is_none_or(|it| it.queue.lengths.messages_ready > 0) {
                 undo.report(name, args.vhost.as_deref());
             }
-            let held = before.map_or(0, |it| {
-                it.queue.lengths.messages_unacknowledged + it.messages_delayed.unwrap_or(0)
-            });
+            let lengths = before.as_ref().map(|it| &it.queue.lengths);
+            let held = lengths.map_or(0, |it| it.messages.saturating_sub(it.messages_ready));
             if held > 0 {
                 let held = counted(held, "unacknowledged or delayed message");
                 crate::complain(&format!("note: the queue still has {held}"));
@@ -230,9 +229,10 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
 
 /// What is deleted with a queue, as the end of a sentence.
 fn contents(QueueDetails { queue, messages_delayed, parked, .. }: &QueueDetails) -> String {
+    let delayed = messages_delayed.unwrap_or(0);
     let counts = [
-        (queue.lengths.messages, "message"),
-        (messages_delayed.unwrap_or(0), "delayed message"),
+        (queue.lengths.messages.saturating_sub(delayed), "message"),
+        (delayed, "delayed message"),
         (parked.as_ref().map_or(0, |parked| parked.messages), "parked message"),
         (queue.consumers.into(), "consumer"),
     ];

@@ -60,6 +60,7 @@ impl Broker {
             messages_discarded_total: counters.discarded,
             messages_ready: stats.queues.ready,
             messages_unacked: stats.queues.unacked,
+            messages_delayed: stats.queues.delayed,
             stream_messages: stats.queues.stream_messages,
             stream_bytes: stats.queues.stream_bytes,
             stream_trimmed_total: counters.stream_trimmed,

@@ -351,7 +351,7 @@ impl Way {
         let is_served = || !there.tunnel.has_ended();
         tokio::select! {
             biased;
-            () = self.lost(member) => {}
+            () = self.lost(member) => there.tunnel.interrupt(),
             () = relay(&mut stream, &mut there.io, is_served) => {}
         }
     }

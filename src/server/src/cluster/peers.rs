@@ -424,6 +424,7 @@ impl Handler for Handling {
                     // Like TLS, these are settings of the node that accepted the client.
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
                     peer.stomp_dialect = header.stomp_dialect.into();
+                    peer.tunnel = Some(stream.tunnel.health());
                     let closing = self.closings.lock().entry(standby.member).or_default().clone();
                     serve(&header.listener, header.local, stream.io, peer, closing);
                 }

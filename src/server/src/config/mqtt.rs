@@ -80,6 +80,7 @@ settings! {
         qos0_bytes_max: ByteSize = "64 MiB", range("1 KiB"..="16 GiB");
         /// How long wills wait for clients that a node's restart or failure has disconnected. Set it
         /// above your devices' reconnect time. It also delays the wills of those that do not return.
+        /// A client that may have seen no close first gets two of its keep alives.
         reconnect_grace: TimeSpan = "5s", range("1s"..="1h");
         /// How long the queue of an unused shared subscription is kept.
         shared_expires: TimeSpan = "1h", range("1s"..="365d");

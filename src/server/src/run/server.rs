@@ -208,6 +208,7 @@ impl Server {
         self.status.set_ready(false);
         // Cancels calls to the key service.
         drop(self.data_dir.master.take());
+        self.broker.inner().report_stop();
         tokio::join!(self.bridges.stop(), self.federation.stop());
         if let Some(exporter) = &self.cloudwatch {
             exporter.sample().await;

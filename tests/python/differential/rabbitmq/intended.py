@@ -287,6 +287,12 @@ def classic_limit_policy(at: Moment) -> bool:
 
 
 @divergence
+def if_empty_with_deliveries(at: Moment) -> bool:
+    is_refused = at.does(do="delete_queue", if_empty=True) and at.results() == ("ok", "channel 406")
+    return is_refused and any(seen["received"] for _, seen in at.past)
+
+
+@divergence
 def quorum_restrictions(at: Moment) -> bool:
     if at.does(do="delete_queue"):
         return at.theirs["result"] == "connection 540"

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::{Buffers, broken};
+use super::{Buffers, INTERRUPTED, TunnelHealth, broken};
 
 /// How long the last bytes may take to leave before a stream is reset.
 const LINGER: Duration = Duration::from_secs(30);
@@ -35,11 +35,12 @@ pub(super) enum Side {
 pub(super) struct TunnelState {
     side: Side,
     buffers: Arc<Buffers>,
+    health: TunnelHealth,
 }
 
 impl TunnelState {
-    pub(super) fn new(side: Side, buffers: Arc<Buffers>) -> Arc<TunnelState> {
-        Arc::new(TunnelState { side, buffers })
+    pub(super) fn new(side: Side, buffers: Arc<Buffers>, health: TunnelHealth) -> Arc<TunnelState> {
+        Arc::new(TunnelState { side, buffers, health })
     }
 }
 
@@ -57,6 +58,8 @@ struct State {
     reader: Option<Waker>,
     unsent: usize,
     writer: Option<Waker>,
+    /// See [`StreamStatus::interrupt`].
+    is_interrupted: bool,
 }
 
 impl Shared {
@@ -152,6 +155,17 @@ impl StreamStatus {
     pub fn has_ended(&self) -> bool {
         self.0.state.lock().end.is_some()
     }
+
+    /// The health of its tunnel.
+    #[must_use]
+    pub fn health(&self) -> TunnelHealth {
+        self.0.tunnel.health.clone()
+    }
+
+    /// Makes the stream's drop tell the other node that the client has not closed the connection.
+    pub fn interrupt(&self) {
+        self.0.state.lock().is_interrupted = true;
+    }
 }
 
 pub(in crate::peer) struct TunnelStream {
@@ -192,10 +206,25 @@ impl TunnelStream {
 
 impl Drop for TunnelStream {
     fn drop(&mut self) {
-        self.end_sending();
+        let is_interrupted = self.shared.state.lock().is_interrupted;
+        if is_interrupted {
+            self.sender().send_reset(INTERRUPTED);
+        } else {
+            self.end_sending();
+        }
         if let Some((send, on_drop)) = self.send.take() {
             on_drop.send(send).ok();
         }
+    }
+}
+
+/// Why a stream accepts no more bytes. The leader does not read a client whose outbox is full, so
+/// this may be all that it learns.
+fn write_error(send: &mut SendStream<Chunk>, cx: &mut Context<'_>) -> io::Error {
+    match send.poll_reset(cx) {
+        Poll::Ready(Ok(INTERRUPTED)) => io::ErrorKind::NetworkDown.into(),
+        Poll::Ready(Err(error)) => broken(error),
+        Poll::Ready(Ok(_)) | Poll::Pending => io::ErrorKind::BrokenPipe.into(),
     }
 }
 
@@ -289,7 +318,8 @@ impl AsyncWrite for TunnelStream {
         sender.reserve_capacity(wanted);
         let mut capacity = sender.capacity();
         while capacity == 0 {
-            let granted = ready!(sender.poll_capacity(cx)).ok_or(io::ErrorKind::BrokenPipe)?;
+            let granted =
+                ready!(sender.poll_capacity(cx)).ok_or_else(|| write_error(sender, cx))?;
             capacity = granted.map_err(broken)?;
         }
         let len = wanted.min(capacity);

@@ -428,9 +428,9 @@ fn branch() -> impl Strategy<Value = Fact> {
 }
 
 fn client() -> impl Strategy<Value = Fact> {
-    let will = (batch(), number()).prop_map(|(batch, delay_ms)| {
+    let will = (batch(), number(), 0..3u16).prop_map(|(batch, delay_ms, keep_alive_s)| {
         let batch = Arc::new(batch.compacted(0, 1));
-        Will { batch, delay_ms }
+        Will { batch, delay_ms, keep_alive_s }
     });
     let bytes = || vec(any::<u8>(), 0..20).prop_map(Arc::from);
     let note = (bytes(), option::of(bytes())).prop_map(|(key, value)| Note { key, value });

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{QueueId, SessionId};
 
+use super::rules::{Departure, WillRule};
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
-use crate::dispatcher::clients::CloseOptions;
+use crate::dispatcher::clients::{CloseOptions, OpenClient};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 
 /// Runs of unsettled messages that are requeued between two checks of the turn's budget.
@@ -15,19 +17,11 @@ const REQUEUED_MAX: usize = 100;
 /// Steps of a departure that are taken even if the turn's budget is spent, within reason.
 const PROMPT_STEPS: u32 = 50;
 
-/// Why a session of the dispatcher ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// The connection has ended. Its persistent session is closed, unless that was done before.
-    Own(CloseOptions),
-    /// Another connection takes over its persistent session, or an operator ends that.
-    TakenOver,
-}
-
-/// A connection that has ended.
+/// The cleanup of a connection that has ended.
 #[derive(Debug)]
-pub(crate) struct Departure {
-    ending: Ending,
+pub(crate) struct DepartureProgress {
+    /// What the client has asked for in its goodbye.
+    options: CloseOptions,
     /// Queues that it consumed from: some may exist for their consumers only.
     consumed: Vec<QueueId>,
     /// How many of these [`Dispatcher::await_returns`] has looked at.
@@ -38,22 +32,40 @@ pub(crate) struct Departure {
     steps: u32,
 }
 
-impl Departure {
-    fn new(ending: Ending) -> Box<Departure> {
+impl DepartureProgress {
+    fn new(options: CloseOptions) -> Box<DepartureProgress> {
         let (consumed, awaited) = (Vec::new(), BTreeSet::new());
-        Box::new(Departure { ending, consumed, looked_at: 0, awaited, steps: 0 })
+        Box::new(DepartureProgress { options, consumed, looked_at: 0, awaited, steps: 0 })
     }
 }
 
 impl Dispatcher {
+    /// The session's connection ends. The first reason decides its rules, and is the one that is
+    /// reported. They already apply to the commands with which its protocol cleans up.
+    pub fn report_disconnect(&mut self, ledger: &Ledger, id: SessionId, reason: Disconnect) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.departure.get_or_insert(Departure::of(reason));
+        }
+        self.report_end(ledger, id, reason);
+    }
+
+    /// The node stops, and with it the clients within the process, such as bridges.
+    pub fn report_stop(&mut self) {
+        for (id, session) in self.sessions.iter_mut() {
+            if !self.presence.contains_key(&id) && !session.has_left {
+                session.departure.get_or_insert(Departure::NodeStopped);
+            }
+        }
+    }
+
     /// Closes a session whose connection has ended. What it has asked for is executed first, so that
     /// what it published stays published. Then its consumers are detached, its deliveries requeued, its
-    /// transactions rolled back and its exclusive queues deleted. Its persistent session is closed as one
-    /// that was lost.
+    /// transactions rolled back and its exclusive queues deleted. Without a reported reason, the
+    /// connection counts as lost.
     pub fn close_session(&mut self, ledger: &Ledger, id: SessionId) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.has_left = true;
-        let departure = Departure::new(Ending::Own(CloseOptions::CONNECTION_LOST));
+        let departure = DepartureProgress::new(CloseOptions::CONNECTION_LOST);
         match &mut session.waiting {
             Some(waiting) if !waiting.is_empty() => {
                 waiting.push_back(Request::Leave(departure));
@@ -63,26 +75,14 @@ impl Dispatcher {
         }
     }
 
-    /// Keeps the durable auto-delete queues that a session consumes from until their next consumer
-    /// leaves, as a change of leader does.
-    pub fn keep_durable_queues_of(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.get(id) else { return };
-        for key in session.consumers.values() {
-            let queue = self.consumers.get(*key).and_then(|it| self.queues.get_mut(it.queue));
-            if let Some(queue) = queue.filter(|queue| queue.is_durable()) {
-                queue.had_consumer = false;
-            }
-        }
-    }
-
     /// As [`Dispatcher::close_session`], for a client whose last command is its goodbye.
     pub(crate) fn leave(&mut self, ledger: &Ledger, id: SessionId, options: CloseOptions) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.has_left = true;
-        self.continue_departure(ledger, id, Departure::new(Ending::Own(options)));
+        self.continue_departure(ledger, id, DepartureProgress::new(options));
     }
 
-    /// Ends the session of a connection at once, because another one takes its place.
+    /// Ends the session of a connection at once, because somebody else needs its persistent session.
     pub(crate) fn replace_session(&mut self, ledger: &Ledger, id: SessionId) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.closing = true;
@@ -90,7 +90,7 @@ impl Dispatcher {
             // They may miss messages that are not committed yet, but nobody is left to notice.
             self.execute_request(ledger, id, request);
         }
-        self.continue_departure(ledger, id, Departure::new(Ending::TakenOver));
+        self.continue_departure(ledger, id, DepartureProgress::new(CloseOptions::CONNECTION_LOST));
     }
 
     /// Cleans up as much of a session as one turn may.
@@ -98,7 +98,7 @@ impl Dispatcher {
         &mut self,
         ledger: &Ledger,
         id: SessionId,
-        mut departure: Box<Departure>,
+        mut departure: Box<DepartureProgress>,
     ) {
         loop {
             // A client that reconnects immediately should find a typical connection cleaned up,
@@ -153,27 +153,31 @@ impl Dispatcher {
         }
         self.cleanup.departing.remove(&id);
         self.catalog.take_trash_record(id);
-        let is_interrupted = self.sessions.interrupted.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
         self.stats.traffic.forget_session(session.protocol);
         self.note_departure(id, &session);
 
-        match (&session.client, departure.ending) {
-            (None, _) => {}
-            (Some(client), Ending::Own(CloseOptions::CONNECTION_LOST)) if is_interrupted => {
-                self.client_manager().client_interrupted(client);
-            }
-            (Some(client), Ending::Own(options)) => {
-                self.client_manager().client_disconnected(client, options)
-            }
-            (Some(client), Ending::TakenOver) => self.clients.client_taken_over(client),
+        if let Some(client) = &session.client {
+            self.close_client_of(client, session.rules().will, departure.options);
         }
         self.clean_up_deleted_queues();
     }
 
+    /// Closes the persistent session of a connection that is cleaned up.
+    fn close_client_of(&mut self, client: &OpenClient, will: WillRule, options: CloseOptions) {
+        // A goodbye counts even if a node failed before it was executed.
+        let has_asked = options != CloseOptions::CONNECTION_LOST;
+        match if has_asked { WillRule::Due } else { will } {
+            WillRule::Due => self.client_manager().client_disconnected(client, options),
+            WillRule::LeftToSuccessor => self.clients.client_taken_over(client),
+            WillRule::AfterGrace => self.client_manager().client_interrupted(client, true),
+            WillRule::AfterKeepAlive => self.client_manager().client_interrupted(client, false),
+        }
+    }
+
     /// A session has lost its consumers but is not cleaned up yet. Their queues that deliver in
     /// order (`Queue::waits_for_returns`) wait until its messages are requeued.
-    fn await_returns(&mut self, id: SessionId, departure: &mut Departure) {
+    fn await_returns(&mut self, id: SessionId, departure: &mut DepartureProgress) {
         let session = self.sessions.get(id);
         let checked_out = session.and_then(|session| session.checked_out.as_ref());
         let Some(checked_out) = checked_out else { return };

@@ -5,18 +5,21 @@
 //! [`Cleanup`] carries the remaining work over to later turns. It touches every part, so the
 //! dispatcher itself does it.
 
+mod abandoned_queues;
 mod deleted_queues;
 mod departures;
 mod idle_queues;
 mod reconnects;
+mod rules;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use isthmus_model::SessionId;
+use isthmus_model::{SessionId, Time};
 
 use self::deleted_queues::DeletedQueue;
 
-pub(crate) use self::departures::Departure;
+pub(crate) use self::departures::DepartureProgress;
+pub(crate) use self::rules::{DeliveryRule, Departure, Rules};
 
 /// Cleanup work that is left for later turns.
 #[derive(Default)]
@@ -25,6 +28,8 @@ pub(crate) struct Cleanup {
     departing: BTreeSet<SessionId>,
     /// What is left of deleted queues, the oldest first.
     deleted_queues: VecDeque<DeletedQueue>,
+    /// Since when clients can connect again, in monotonic time.
+    pub(super) outage_ended_at: Option<Time>,
 }
 
 #[cfg(test)]

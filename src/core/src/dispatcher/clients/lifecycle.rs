@@ -9,7 +9,7 @@ use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
 use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, DiscardReason, IfOpen, OpenSession, Reply,
-    SessionId, Will,
+    SessionId, Time, Will,
 };
 
 use super::{ClientManager, ClientSessions, OpenClient, WillKey, will_key};
@@ -34,6 +34,11 @@ impl CloseOptions {
     /// What applies to a connection that was lost.
     pub(crate) const CONNECTION_LOST: CloseOptions =
         CloseOptions { expiry_ms: None, publish_will: true };
+}
+
+/// Closes a session whose will waits for the client to reconnect from `at` on.
+pub(super) fn interrupted(client: &Client, at: Time) -> ClientChange {
+    ClientChange::Closed { at, lost: true, expiry_ms: client.expiry_ms, keeps_will: true }
 }
 
 impl ClientSessions {
@@ -115,13 +120,13 @@ impl ClientManager<'_> {
     }
 
     /// The same if a node has stopped or failed: a will waits for its client to return.
-    pub(crate) fn client_interrupted(&mut self, open: &OpenClient) {
+    pub(crate) fn client_interrupted(&mut self, open: &OpenClient, has_seen_close: bool) {
         let Some(client) = self.clients.persistent.get(&open.key).filter(|it| it.will.is_some())
         else {
             return self.client_disconnected(open, CloseOptions::CONNECTION_LOST);
         };
-        let (at, expiry_ms) = (self.turn.clock.log, client.expiry_ms);
-        let change = ClientChange::Closed { at, lost: true, expiry_ms, keeps_will: true };
+        let now = self.turn.clock.log;
+        let change = interrupted(client, if has_seen_close { now } else { client.notices_at(now) });
         self.clients.close(&open.key);
         self.clients.change_client(self.turn, &open.key, change);
     }
@@ -245,9 +250,10 @@ impl ClientManager<'_> {
         };
         let (present, expiry_ms) = (notes.is_some(), open.expiry_ms);
         if present || expiry_ms > 0 || open.will.is_some() {
-            let will = open.will.as_ref().map(|Will { batch, delay_ms }| Will {
-                batch: Arc::new(batch.compacted(0, 1)),
-                delay_ms: *delay_ms,
+            let will = open.will.as_ref().map(|will| Will {
+                batch: Arc::new(will.batch.compacted(0, 1)),
+                delay_ms: will.delay_ms,
+                keep_alive_s: if self.turn.has_newest_format() { will.keep_alive_s } else { 0 },
             });
             self.clients.change_client(
                 self.turn,

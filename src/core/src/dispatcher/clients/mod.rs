@@ -4,6 +4,7 @@
 //! which connection has each open. [`ClientManager`] borrows what ingress does, to publish wills and to
 //! delete the queues that a session held.
 
+mod handover;
 mod held_queues;
 mod lifecycle;
 mod notes;

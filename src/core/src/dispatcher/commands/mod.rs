@@ -112,7 +112,8 @@ impl Dispatcher {
     /// Continues the requests that wait, up to the next that must wait itself.
     pub(crate) fn resume(&mut self, ledger: &Ledger, id: SessionId) {
         loop {
-            let Some(session) = self.sessions.get(id).filter(|s| !s.is_unfinished) else { return };
+            let is_unfinished = self.sessions.unfinished.contains(&id);
+            let Some(session) = self.sessions.get(id).filter(|_| !is_unfinished) else { return };
             let Some(next) = session.waiting.as_ref().and_then(|waiting| waiting.front()) else {
                 break;
             };
@@ -144,10 +145,8 @@ impl Dispatcher {
     pub(crate) fn resume_suspended(&mut self, ledger: &Ledger) {
         self.queues.pages.begin_round();
         for id in self.sessions.suspended.take() {
-            if let Some(session) = self.sessions.get_mut(id) {
-                session.is_unfinished = false;
-                self.resume(ledger, id);
-            }
+            self.sessions.unfinished.remove(&id);
+            self.resume(ledger, id);
         }
     }
 

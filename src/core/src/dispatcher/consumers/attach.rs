@@ -288,6 +288,10 @@ impl ConsumerManager<'_> {
         if let Some(next) = next_active {
             self.wake_consumer(next);
         }
+        let session = self.sessions.get(consumer.session).filter(|_| !consumer.look);
+        if session.is_some_and(|session| !session.rules().auto_deletes) {
+            self.queues.await_consumer(self.turn, consumer.queue);
+        }
         self.queues.mark_used(self.turn, consumer.queue);
         self.stats.update_queue(self.turn, self.queues, consumer.queue);
         consumer.queue

@@ -10,6 +10,7 @@ use isthmus_model::{
 
 use super::Deliverer;
 use crate::Ledger;
+use crate::dispatcher::cleanup::DeliveryRule;
 use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect, Requeue};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
@@ -163,7 +164,10 @@ impl Deliverer<'_> {
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
         // An AMQP 0-9-1 session requeues its deliveries itself when a node stops.
-        if outcome == Outcome::Requeue && self.sessions.interrupted.contains(&c.holder.session) {
+        let is_interrupted = outcome == Outcome::Requeue && self.is_interrupted(c.holder.session);
+        #[cfg(test)]
+        let is_interrupted = is_interrupted && !crate::testing::Fault::CountedStops.is_planted();
+        if is_interrupted {
             return self.requeue_interrupted(ledger, id, c);
         }
         if matches!(outcome, Outcome::Requeue | Outcome::Nack)
@@ -376,6 +380,13 @@ impl Deliverer<'_> {
         })
     }
 
+    /// Whether a session ends in a way that says nothing about its messages.
+    fn is_interrupted(&self, session: SessionId) -> bool {
+        self.sessions
+            .get(session)
+            .is_some_and(|it| it.rules().deliveries == DeliveryRule::OnlyMarked)
+    }
+
     /// Requeues deliveries that a node's stop or failure has cut off. As after a leader change, they are
     /// marked but not counted, because clients apply their own limits to the count.
     fn requeue_interrupted(&mut self, ledger: &Ledger, id: QueueId, checkout: &Checkout) {
@@ -402,7 +413,7 @@ impl Deliverer<'_> {
         if !taken.is_empty() {
             self.queues.note_settled(self.turn, id);
         }
-        let is_interrupted = self.sessions.interrupted.contains(&session);
+        let is_interrupted = self.is_interrupted(session);
         // ActiveMQ's redelivery plugin limits only poison messages.
         let is_exempt = self.retries_only_poison(id);
         for checkout in &taken {

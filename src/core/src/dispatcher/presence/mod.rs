@@ -9,8 +9,8 @@ mod message;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use isthmus_model::SessionId;
 use isthmus_model::presence::{Arrival, Disconnect, EXCHANGE};
-use isthmus_model::{CloseReason, SessionId};
 
 pub(crate) use self::event_exchange::Events;
 use super::Dispatcher;
@@ -49,12 +49,7 @@ impl Dispatcher {
     }
 
     /// The session's connection ends. Only the first reason is reported.
-    pub fn report_disconnect(&mut self, ledger: &Ledger, id: SessionId, reason: Disconnect) {
-        if matches!(reason, Disconnect::Interrupted | Disconnect::Broker(CloseReason::Shutdown))
-            && self.sessions.contains(id)
-        {
-            self.sessions.interrupted.insert(id);
-        }
+    pub(super) fn report_end(&mut self, ledger: &Ledger, id: SessionId, reason: Disconnect) {
         if let Some(arrival) = self.presence.remove(&id).filter(|it| !it.awaits_client_id) {
             self.report_connection(ledger, id, arrival.address, Some(reason));
         }

@@ -39,11 +39,9 @@ impl Queue {
     /// Whether it has no message in any state, and nobody waits for one.
     fn is_unused(&self) -> bool {
         self.consumers.is_empty()
-            && self.waiting().0 + self.unacked() + self.held_dead_letters().0 == 0
-            && self.leased().is_none_or(|l| l.hidden.delayed() == 0 && l.takers.is_empty())
-            && self.rare().is_none_or(|rare| {
-                rare.returning == 0 && rare.awaiting_pages.is_empty() && rare.recalls.is_empty()
-            })
+            && self.messages() == 0
+            && self.leased().is_none_or(|leased| leased.takers.is_empty())
+            && self.rare().is_none_or(|rare| rare.returning == 0 && rare.recalls.is_empty())
     }
 }
 

@@ -54,7 +54,7 @@ impl Queue {
 
     /// The parked messages that it holds, if there are any.
     pub(crate) fn parked(&self) -> Option<Parked> {
-        let messages = self.waiting().0 + self.unacked();
+        let messages = self.messages();
         (self.is_parking() && messages > 0).then(|| Parked {
             vhost: Arc::clone(&self.vhost),
             queue: Arc::clone(&self.def.name),

@@ -74,7 +74,8 @@ pub(crate) struct Queue {
     /// Whether a consumer may have draining credit, whose end it is to be told of.
     pub(crate) drains: bool,
     rare: Option<Box<RareState>>,
-    /// Whether it ever had a consumer; an auto-delete queue waits for its first.
+    /// Whether it had a consumer since it was declared, or since the cluster disconnected its last.
+    /// An auto-delete queue waits for one.
     pub(crate) had_consumer: bool,
     /// Whether it ever had a message that can expire.
     pub(crate) can_expire: bool,
@@ -172,6 +173,8 @@ pub(crate) struct RareState {
     pub(crate) has_expired: bool,
     /// Whether persistent sessions held it and none does any more.
     pub(crate) was_released: bool,
+    /// When it goes into the trash unless a consumer has returned, in monotonic time.
+    pub(crate) abandoned_at: Option<Time>,
     /// If the queue itself expires when it is unused.
     pub(crate) expiry: Option<Expiry>,
     /// If the queue expires when it is empty and unused.

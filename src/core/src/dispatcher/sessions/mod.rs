@@ -34,8 +34,8 @@ pub(crate) struct Sessions {
     send_targets: IdMap<SessionId, SendTargets>,
     /// Those whose virtual host was deleted. They may not use a new one of the same name.
     without_vhost: IdSet<SessionId>,
-    /// Those that end because a node has stopped or failed.
-    pub(crate) interrupted: IdSet<SessionId>,
+    /// Those whose first waiting request was begun, and goes on with a later turn.
+    pub(crate) unfinished: IdSet<SessionId>,
     pub(crate) suspended: Suspended,
 }
 
@@ -58,6 +58,10 @@ impl Sessions {
         self.table.values().map(Box::as_ref)
     }
 
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionId, &mut Session)> {
+        self.table.iter_mut().map(|(id, session)| (*id, &mut **session))
+    }
+
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.table.len()
@@ -67,6 +71,7 @@ impl Sessions {
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
         self.send_targets.remove(&id);
         self.without_vhost.remove(&id);
+        self.unfinished.remove(&id);
         self.table.remove(&id)
     }
 
@@ -124,7 +129,7 @@ impl Sessions {
             paused: Keys::default(),
             last_entry: 0,
             waiting: None,
-            is_unfinished: false,
+            departure: None,
             has_left: false,
             closing: false,
             transactions: None,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use isthmus_model::{Command, CommandError, SessionId, Token, TransactionId};
 
 use super::Sessions;
-use crate::dispatcher::cleanup::Departure;
+use crate::dispatcher::cleanup::DepartureProgress;
 use crate::dispatcher::commands::VhostDeletion;
 use crate::dispatcher::delivery::PurgeProgress;
 use crate::dispatcher::ingress::{PublishProgress, RecallProgress};
@@ -32,7 +32,7 @@ pub(crate) enum Request {
     /// A search for queues that goes on.
     FindQueues(Box<QueueSearch>),
     /// The connection has ended; nothing comes behind this.
-    Leave(Box<Departure>),
+    Leave(Box<DepartureProgress>),
 }
 
 /// When a request goes on that was begun.
@@ -53,7 +53,7 @@ impl Sessions {
     pub(crate) fn suspend(&mut self, id: SessionId, rest: Request, when: ResumeOn) {
         let Some(session) = self.table.get_mut(&id) else { return };
         session.waiting.get_or_insert_default().push_front(rest);
-        session.is_unfinished = true;
+        self.unfinished.insert(id);
         match when {
             ResumeOn::NextTurn => self.suspended.add(id, false),
             ResumeOn::PagesLoaded => self.suspended.add(id, true),

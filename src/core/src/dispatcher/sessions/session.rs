@@ -7,6 +7,7 @@ use isthmus_model::{ConsumerId, QueueId, WindowId};
 
 use super::requests::Requests;
 use super::unread::Unread;
+use crate::dispatcher::cleanup::{Departure, Rules};
 use crate::dispatcher::clients::OpenClient;
 use crate::dispatcher::consumers::CreditWindow;
 use crate::dispatcher::queues::Keys;
@@ -36,8 +37,8 @@ pub(crate) struct Session {
     pub(super) last_entry: u64,
     /// Requests that wait, if any do.
     pub(crate) waiting: Option<Box<Requests>>,
-    /// Whether the first of them was begun and goes on with a later turn.
-    pub(crate) is_unfinished: bool,
+    /// How its connection ends, once that is reported.
+    pub(crate) departure: Option<Departure>,
     /// Whether its connection has ended. It gets no more messages, and is cleaned up.
     pub(crate) has_left: bool,
     /// Whether that is done at once, so that nothing can be left for later.
@@ -65,6 +66,11 @@ pub(crate) struct CheckedOut {
 }
 
 impl Session {
+    /// The rules for what it gives up. Until its end is reported, the client is responsible.
+    pub(crate) fn rules(&self) -> Rules {
+        self.departure.unwrap_or_default().rules()
+    }
+
     /// Whether an effect of it waits for a commit.
     pub(crate) fn has_outstanding(&self, proposals: &Proposals) -> bool {
         !proposals.is_committed(self.last_entry)

@@ -19,6 +19,8 @@ const STEP_MESSAGES: u64 = 128;
 pub struct QueueContents {
     /// Bytes of unacknowledged bodies.
     pub unacked_bytes: u64,
+    /// Bytes of delayed bodies, and of the dead letters that the queue holds.
+    pub delayed_bytes: u64,
     /// Messages that are not in the log.
     pub transient: u64,
     /// Messages that are in pages.
@@ -35,8 +37,7 @@ impl QueueContents {
     /// Looks at the next delivered or leased run; `None` at the end.
     fn step(&mut self, ledger: &Ledger, queue: &Queue) -> Option<()> {
         let delivered = queue.checkouts.as_ref().and_then(|all| all.next_from(self.at));
-        let leased = queue.leased().filter(|leased| leased.hidden.taken() > 0);
-        let hidden = leased.and_then(|leased| leased.hidden.next_from(self.at));
+        let hidden = queue.leased().and_then(|leased| leased.hidden.next_from(self.at));
         let runs = [
             delivered.map(|(first, len)| (first, len, true)),
             hidden.map(|run| (run.first, run.len, run.lease.epoch != Lease::NOBODY)),
@@ -45,8 +46,9 @@ impl QueueContents {
         let (first, len, is_unacked) =
             runs.into_iter().flatten().min().filter(|run| run.0 < end)?;
         self.at = first + len;
-        if is_unacked && let Some(part) = queue.find(ledger, first, len.min(STEP_MESSAGES)) {
-            self.unacked_bytes += part.body_bytes();
+        if let Some(part) = queue.find(ledger, first, len.min(STEP_MESSAGES)) {
+            let bytes = if is_unacked { &mut self.unacked_bytes } else { &mut self.delayed_bytes };
+            *bytes += part.body_bytes();
             self.at = part.end();
         }
         Some(())
@@ -67,6 +69,7 @@ impl Dispatcher {
                 if contents.step(ledger, queue).is_some() {
                     continue;
                 }
+                contents.delayed_bytes += queue.held_dead_letters().1;
                 contents.transient = queue.volatile().len();
                 contents.paged = ledger.queue(*id).map_or(0, |stored| stored.runs.paged_len());
                 contents.next = self.next_message(ledger, *id);

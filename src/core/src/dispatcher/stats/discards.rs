@@ -60,12 +60,7 @@ impl Stats {
 
     /// Counts the messages of a queue that is being deleted, in whatever state they are.
     pub(crate) fn count_deleted(&mut self, queue: &Queue) {
-        let stats = queue.stats();
-        let mut count = stats.ready + stats.unacked + stats.delayed + queue.pending;
-        count += queue.delays.as_ref().map_or(0, |delays| delays.count());
-        if let Some(rare) = queue.rare() {
-            count += rare.awaiting_pages.iter().map(|(_, len, _)| len).sum::<u64>();
-        }
+        let count = queue.messages();
         let reason = if queue.rare().is_some_and(|rare| rare.has_expired) {
             if count > 0 && queue.is_durable() && Internal::of(&queue.def).is_none() {
                 let (vhost, queue) = queue.full_name();

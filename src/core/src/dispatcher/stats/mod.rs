@@ -221,8 +221,17 @@ pub struct QueueTotals {
     pub ready_bytes: u64,
     /// Messages that are delivered and not settled.
     pub unacked: u64,
+    /// See [`QueueStats::delayed`].
+    pub delayed: u64,
     /// The part of `ready` that streams keep. It is no backlog.
     pub stream_messages: u64,
     /// The part of `ready_bytes` that streams keep.
     pub stream_bytes: u64,
+}
+
+impl QueueTotals {
+    /// See [`QueueStats::messages`].
+    pub fn messages(&self) -> u64 {
+        self.ready + self.unacked + self.delayed
+    }
 }

@@ -75,6 +75,13 @@ pub struct QueueStats {
     pub changed_at: Time,
 }
 
+impl QueueStats {
+    /// Its messages, whether they are ready, unacknowledged or delayed.
+    pub fn messages(&self) -> u64 {
+        self.ready + self.unacked + self.delayed
+    }
+}
+
 /// Names a list of changes: that of one term, as one observer began it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
@@ -140,6 +147,7 @@ pub(super) struct Totals {
     ready: u64,
     ready_bytes: u64,
     unacked: u64,
+    delayed: u64,
     consumers: u64,
     stream_messages: u64,
     stream_bytes: u64,
@@ -167,6 +175,7 @@ impl Totals {
         self.ready = self.ready - old.ready + new.ready;
         self.ready_bytes = self.ready_bytes - old.ready_bytes + new.ready_bytes;
         self.unacked = self.unacked - old.unacked + new.unacked;
+        self.delayed = self.delayed - old.delayed + new.delayed;
         self.consumers = self.consumers - u64::from(old.consumers) + u64::from(new.consumers);
         self.transient_bytes = self.transient_bytes - old.transient_bytes + new.transient_bytes;
         if old.is_stream || new.is_stream {
@@ -211,6 +220,16 @@ impl Queue {
             transient_bytes: 0,
             subscriber_bytes: 0,
         }
+    }
+
+    /// The messages that its deletion would discard, including those that are not committed yet.
+    pub(crate) fn messages(&self) -> u64 {
+        let scheduled = self.delays.as_ref().map_or(0, |delays| delays.count());
+        let leaving = self.rare().into_iter().flat_map(|rare| &rare.awaiting_pages);
+        self.stats().messages()
+            + self.pending
+            + scheduled
+            + leaving.map(|(_, len, _)| len).sum::<u64>()
     }
 
     /// For how long its subscriber has had a backlog.
@@ -376,6 +395,7 @@ impl Stats {
             ready,
             ready_bytes,
             unacked,
+            delayed: self.totals.delayed,
             stream_messages,
             stream_bytes,
         }

@@ -37,7 +37,7 @@ pub(super) fn passing(client: &str) -> OpenSession {
 /// With a will for the queue `wills`.
 pub(super) fn with_will(open: OpenSession, body: &str, delay_ms: u64) -> OpenSession {
     let batch = batch([durable("wills", body)]);
-    OpenSession { will: Some(Will { batch, delay_ms }), ..open }
+    OpenSession { will: Some(Will { batch, delay_ms, keep_alive_s: 0 }), ..open }
 }
 
 pub(super) fn own_queue(name: &str) -> TopologyChange {

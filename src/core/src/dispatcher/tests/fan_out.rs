@@ -198,7 +198,7 @@ fn marks_survive_a_failover() {
 fn will_follows_the_publishes_of_a_closed_or_replaced_connection() {
     for is_taken_over in [false, true] {
         let mut rig = sliced(1);
-        let will = Some(Will { batch: batch([to("all", "will")]), delay_ms: 0 });
+        let will = Some(Will { batch: batch([to("all", "will")]), delay_ms: 0, keep_alive_s: 0 });
         rig.connect("old", OpenSession { will, ..persistent("c") });
         rig.publish("old", [to("all", "1"), to("odd", "2")]);
         rig.publish("old", [to("even", "2")]);

@@ -242,6 +242,43 @@ fn conditional_deletes_are_refused_when_unmet() {
 }
 
 #[test]
+fn a_queue_is_not_empty_whatever_the_state_of_its_message() {
+    let states: [(&str, fn(&mut Rig)); 4] = [
+        ("uncommitted", |_| {}),
+        ("unacknowledged", |rig| {
+            rig.attach("anna", prefetching(1, "q", 1));
+            rig.run();
+        }),
+        ("leased", |rig| {
+            rig.run();
+            rig.taken_now("anna", ten("q"));
+        }),
+        ("delayed", |rig| {
+            rig.purge("anna", "q");
+            rig.run();
+            let later = isthmus_model::EnqueueOptions { delay_ms: 60_000, identity: None };
+            rig.enqueue("anna", "q", &later, numbered("q", 1));
+            rig.run();
+        }),
+    ];
+    for (state, reach) in states {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        rig.open("operator");
+        rig.declare("anna", queue("q"));
+        rig.run();
+        rig.publish("anna", numbered("q", 1));
+        reach(&mut rig);
+        assert_eq!(rig.status("q").ready, 0, "{state}");
+        let delete =
+            TopologyChange::DeleteQueue { name: "q".into(), if_unused: false, if_empty: true };
+        let token = rig.topology("operator", delete);
+        rig.run();
+        assert_eq!(rig.heard("operator"), [format!("refused {token}: precondition")], "{state}");
+    }
+}
+
+#[test]
 fn generated_queue_names_are_unique() {
     let mut rig = Rig::new();
     rig.open("anna");

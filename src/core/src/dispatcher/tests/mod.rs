@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod abandoned_queues;
 mod accounting;
 mod announcements;
 mod backlog;

@@ -218,6 +218,9 @@ impl Rig {
             self.propose();
             self.dispatcher.promote(&self.ledger, promotion);
         }
+        for key in self.dispatcher.clients_to_close() {
+            self.dispatcher.log_client_closed(&key);
+        }
         self.propose();
     }
 
@@ -275,6 +278,15 @@ impl Rig {
     /// Whether there is a session of this name.
     pub(super) fn knows(&self, name: &str) -> bool {
         self.sessions.contains_key(name)
+    }
+
+    /// Says why a session is about to end.
+    pub(super) fn report_disconnect(
+        &mut self,
+        name: &str,
+        reason: isthmus_model::presence::Disconnect,
+    ) {
+        self.dispatcher.report_disconnect(&self.ledger, self.session(name), reason);
     }
 
     /// Ends a session.

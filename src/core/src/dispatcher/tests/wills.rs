@@ -88,7 +88,10 @@ fn will_and_session_end_share_one_entry() {
     rig.bind("anna", "x", "#", "v");
     rig.run();
     let will = batch([durable("a.b", "will").through("x")]);
-    let open = OpenSession { will: Some(Will { batch: will, delay_ms: 0 }), ..passing("c") };
+    let open = OpenSession {
+        will: Some(Will { batch: will, delay_ms: 0, keep_alive_s: 0 }),
+        ..passing("c")
+    };
     rig.connect("a", open);
     rig.close("a");
     rig.dispatch();
@@ -150,4 +153,22 @@ fn clients_may_reconnect_after_a_failover() {
     rig.after_ms(HOUR_MS - 60_000);
     assert_eq!(rig.recorded("c"), None, "a leader more does not prolong it");
     assert!(rig.recorded("a").is_some());
+}
+
+#[test]
+fn a_will_waits_for_two_keep_alives_after_a_crash_but_not_after_a_handover() {
+    let endings: [(fn(&mut Rig), u64); 2] = [(Rig::crash, 125_000), (Rig::hand_over, 5_000)];
+    for (end_term, wait_ms) in endings {
+        let mut rig = rig();
+        let mut open = with_will(passing("c"), "gone", 0);
+        open.will.as_mut().unwrap().keep_alive_s = 60;
+        rig.connect("a", open);
+        end_term(&mut rig);
+        // Another leader does not prolong it.
+        rig.crash();
+        rig.after_ms(wait_ms - 1);
+        assert_eq!(rig.wills(), "");
+        rig.after_ms(1);
+        assert_eq!(rig.wills(), "gone");
+    }
 }

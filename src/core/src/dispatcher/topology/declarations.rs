@@ -262,7 +262,7 @@ impl Declarations<'_> {
             id,
             ready: queue.size().0 + timed_out,
             taken: queue.unacked() - timed_out,
-            delayed: queue.leased().map_or(0, |leased| leased.hidden.delayed()),
+            delayed: queue.stats().delayed,
             attributes: queue.attributes().cloned().unwrap_or_default(),
             is_durable: queue.is_durable(),
             is_exclusive: matches!(queue.def.lifetime, Lifetime::Exclusive(_)),

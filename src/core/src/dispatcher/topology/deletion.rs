@@ -193,11 +193,12 @@ impl Declarations<'_> {
         if is_alive && if_unused && !queue.consumers.is_empty() {
             return refused("in use");
         }
-        let (messages, _) = queue.size();
-        if is_alive && if_empty && (messages > 0 || self.has_parked(queue)) {
+        if is_alive && if_empty && !self.is_empty(queue) {
             return refused("is not empty");
         }
-        self.catalog.note_messages(queue, messages + queue.unacked());
+        // As in RabbitMQ, the response counts only those that are ready.
+        let (messages, _) = queue.size();
+        self.catalog.note_messages(queue, queue.messages());
         self.mark_for_trash(session, id);
         self.delete_parked(id);
         self.topology_editor().remove_queue(id);
@@ -210,8 +211,11 @@ impl Declarations<'_> {
         self.queues.get(self.catalog.topology.queue(&queue.vhost, &name).ok()?.id)
     }
 
-    fn has_parked(&self, queue: &Queue) -> bool {
-        self.parking_of(queue).is_some_and(|parking| parking.parked().is_some())
+    /// Whether a queue has no message in any state, and no unfinished fan-out owes it one.
+    fn is_empty(&self, queue: &Queue) -> bool {
+        queue.messages() == 0
+            && !self.routing.fan_outs.has_target(queue.id)
+            && self.parking_of(queue).and_then(Queue::parked).is_none()
     }
 
     /// Parked messages share a requested deletion of their queue, and its use of the trash. They
@@ -316,7 +320,7 @@ impl Declarations<'_> {
                 }
                 let queue = self.queues.get(entry.id)?;
                 let is_refused = (*if_unused && !queue.consumers.is_empty())
-                    || (*if_empty && (!queue.ready.is_empty() || self.has_parked(queue)));
+                    || (*if_empty && !self.is_empty(queue));
                 (!is_refused || self.catalog.dying.contains(&entry.id))
                     .then(|| Destination::Queue(Arc::clone(&entry.def.name)))
             }

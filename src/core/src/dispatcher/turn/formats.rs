@@ -22,6 +22,11 @@ pub enum KeptInput {
 }
 
 impl Turn {
+    /// Whether every member reads what this release adds.
+    pub(crate) fn has_newest_format(&self) -> bool {
+        self.format >= crate::FORMAT_NEWEST
+    }
+
     /// # Panics
     /// If a member could not read the entry. Once committed, it would stop that member for good.
     pub(crate) fn assert_readable(&self, entry: &LogEntry) {

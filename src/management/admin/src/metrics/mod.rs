@@ -127,6 +127,8 @@ pub struct Snapshot {
     pub messages_ready_bytes: u64,
     /// Messages delivered and not yet acknowledged.
     pub messages_unacked: u64,
+    /// Messages that wait for a delay or a retry, and dead letters that their queue holds.
+    pub messages_delayed: u64,
     /// Messages that streams keep.
     pub stream_messages: u64,
     /// Their size in bytes.

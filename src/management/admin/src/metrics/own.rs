@@ -96,6 +96,8 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.gauge("isthmus_messages_ready", help, now.messages_ready - now.stream_messages);
     let help = "Messages delivered and not yet acknowledged";
     page.gauge("isthmus_messages_unacked", help, now.messages_unacked);
+    let help = "Messages in queues that wait for a delay or a retry";
+    page.gauge("isthmus_messages_delayed", help, now.messages_delayed);
     let help = "Scheduled messages that wait for their next delivery";
     page.gauge("isthmus_scheduled_messages", help, now.scheduled_messages);
     let help = "Messages that the broker has given up on, and keeps for an operator";

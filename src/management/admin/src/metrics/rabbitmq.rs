@@ -40,7 +40,7 @@ pub(super) fn queue_totals(page: &mut Page, now: &Snapshot) {
         ("messages_ready", "Messages waiting for a consumer", now.messages_ready),
         ("messages_ready_bytes", "Size of the ready messages", now.messages_ready_bytes),
         ("messages_unacked", "Messages delivered and not yet acknowledged", unacked),
-        ("messages", "Messages in queues", now.messages_ready + unacked),
+        ("messages", "Messages in queues", now.messages_ready + unacked + now.messages_delayed),
     ] {
         page.gauge(&format!("rabbitmq_queue_{name}"), help, value);
     }

@@ -127,7 +127,7 @@ pub(crate) fn queue_point(at_ms: u64, stats: &QueueStats) -> QueuePoint {
     let QueueStats { ready, unacked, counters, .. } = *stats;
     let QueueCounters { delivered, delivered_settled, fetched, fetched_settled, .. } = counters;
     let values = [
-        ready + unacked,
+        stats.messages(),
         ready,
         unacked,
         counters.published,
@@ -329,7 +329,7 @@ impl Mirror {
         let (counters, queues, consumers) = seen.await?;
         let (settled, fetched) = (counters.delivered_settled, counters.fetched);
         let values = [
-            queues.ready + queues.unacked,
+            queues.messages(),
             queues.ready,
             queues.unacked,
             counters.published,

@@ -47,9 +47,9 @@ impl Known {
         queue_point(0, &self.stats).values[series]
     }
 
-    /// Ready and unacknowledged messages.
+    /// Ready, unacknowledged and delayed messages.
     pub(crate) fn messages(&self) -> u64 {
-        self.stats.ready + self.stats.unacked
+        self.stats.messages()
     }
 
     pub(crate) fn points(&self, now_ms: u64, from_ms: u64) -> Vec<QueuePoint> {

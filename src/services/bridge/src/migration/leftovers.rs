@@ -50,7 +50,7 @@ impl Acting<'_> {
         }
         let name = &from.queue.name;
         let queue = self.bridges.queue(self.vhost, name).await.ok()?;
-        let count = queue.ready + queue.taken;
+        let count = queue.ready + queue.taken + queue.delayed;
         (count > 0).then(|| {
             format!(
                 "queue '{name}' in vhost '{}' keeps {count} messages that have not reached the old \

@@ -8,6 +8,7 @@
 
 mod books;
 mod config;
+mod departures;
 mod idle;
 mod operations;
 
@@ -230,6 +231,7 @@ fn run(seed: u64) -> BTreeSet<String> {
         operation(&mut world);
         world.observe();
     }
+    world.depart_all();
     world.drain();
     world.crash();
     world.books.exits
@@ -251,6 +253,7 @@ fn every_stored_message_is_accounted_for() {
     for cause in ["Expired", "Rejected", "MaxLength", "DeliveryLimit"] {
         expected.extend([format!("DeadLettered({cause})"), format!("Dropped({cause}, {cause})")]);
     }
+    expected.extend(departures::rows());
     expected.retain(|exit| !exits.contains(exit));
     assert!(is_single || expected.is_empty(), "no seed has reached {expected:?}");
 }
@@ -273,6 +276,12 @@ fn an_acknowledgement_does_not_put_a_consumer_ahead_of_those_that_wait_for_the_o
 fn search(fault: Fault) {
     fault.plant();
     (0..1000).map(run).for_each(drop);
+}
+
+#[test]
+#[should_panic(expected = "the count after")]
+fn finds_deliveries_that_a_stopping_node_counts_as_failed() {
+    search(Fault::CountedStops);
 }
 
 #[test]

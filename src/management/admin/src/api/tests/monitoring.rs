@@ -346,5 +346,6 @@ async fn queues_show_what_nobody_gets_yet_and_their_attributes() {
     let shown = world.get("queues/%2F/jobs").await.json;
     let counts = ["messages_ready", "messages_unacknowledged", "messages_delayed"];
     assert_eq!(counts.map(|count| shown[count].as_u64()), [Some(0), Some(1), Some(1)], "{shown}");
+    assert_eq!(shown["messages"], 2);
     assert_eq!(shown["attributes"], json!({ "groups": "strict" }));
 }

@@ -13,10 +13,12 @@ use isthmus_api::field;
 use isthmus_api::sessions::{
     MqttClient, MqttClientConnection, MqttClientQueue, MqttShareGroup, MqttSubscription, MqttWill,
 };
-use isthmus_broker::Topology;
 use isthmus_broker::clients::{Client as Stored, ClientKey, Clients, Presence};
+use isthmus_broker::{QueueStats, Topology};
 use isthmus_contract::{SubscriptionDescription, jms};
-use isthmus_model::{BRIDGE_CLIENT_PREFIX, Calendar, NEVER_EXPIRES, SessionId, Time, unix_ms};
+use isthmus_model::{
+    BRIDGE_CLIENT_PREFIX, Calendar, NEVER_EXPIRES, SessionId, Time, now_ms, unix_ms,
+};
 
 use super::MqttMapping;
 use crate::api::caller::Caller;
@@ -108,19 +110,24 @@ struct Listed<'a> {
 
 impl Listed<'_> {
     /// Its private queues.
-    fn queues(&self) -> impl Iterator<Item = MqttClientQueue> {
+    fn queue_stats(&self) -> impl Iterator<Item = (Arc<str>, QueueStats)> {
         let Context { mqtt, topology, queues, .. } = self.context;
         (mqtt.own_queues)(self.device.id).into_iter().filter_map(move |name| {
             let known = queues.get(topology.queue(self.device.vhost, &name).ok()?.id);
-            let counts = known.map(|known| (known.stats.ready, known.stats.unacked));
-            let (ready, unacked) = counts.unwrap_or_default();
-            Some(MqttClientQueue { name, messages_ready: ready, messages_unacknowledged: unacked })
+            Some((name, known.map(|known| known.stats).unwrap_or_default()))
+        })
+    }
+
+    fn queues(&self) -> impl Iterator<Item = MqttClientQueue> {
+        self.queue_stats().map(|(name, stats)| MqttClientQueue {
+            name,
+            messages_ready: stats.ready,
+            messages_unacknowledged: stats.unacked,
         })
     }
 
     fn messages(&self) -> u64 {
-        let queued =
-            self.queues().map(|queue| queue.messages_ready + queue.messages_unacknowledged);
+        let queued = self.queue_stats().map(|(_, stats)| stats.messages());
         queued.sum::<u64>() + self.device.stored.map_or(0, |stored| stored.notes.claims())
     }
 
@@ -179,8 +186,9 @@ impl Row for Listed<'_> {
         let expiry_ms = stored.map_or(0, |stored| stored.expiry_ms);
         let ends_at = Some(ends_at).filter(|at| *at != Time::NEVER);
         let disconnected_at = stored.and_then(|stored| match stored.presence {
+            // The time is in the future while a client may not know that its node has failed.
             Presence::Closed(at) | Presence::Lost(at) => {
-                Some(self.context.calendar.to_unix(at).as_millis())
+                Some(self.context.calendar.to_unix(at).as_millis().min(now_ms()))
             }
             Presence::Connected => None,
         });

@@ -78,13 +78,8 @@ async fn overview(
         topology.vhosts().into_iter().map(of).sum::<usize>()
     })
     .await?;
-    let exact = [
-        queues.ready + queues.unacked,
-        queues.ready,
-        queues.unacked,
-        counters.published,
-        counters.delivered,
-    ];
+    let exact =
+        [queues.messages(), queues.ready, queues.unacked, counters.published, counters.delivered];
     let [
         confirm_details,
         return_unroutable_details,

@@ -10,6 +10,7 @@ use crate::api::{Api, ApiError};
 #[derive(Clone, Copy, Default)]
 pub(super) struct Contents {
     unacked_bytes: u64,
+    delayed_bytes: u64,
     transient: u64,
     paged: u64,
     /// The `timestamp` property of the next message, if that message is in memory.
@@ -30,12 +31,17 @@ pub(super) async fn measure(
         });
         let complete;
         (complete, pending) = slice.await?;
-        for (id, QueueContents { unacked_bytes, transient, paged, next, .. }) in complete {
+        for (id, QueueContents { unacked_bytes, delayed_bytes, transient, paged, next, .. }) in
+            complete
+        {
             let head_timestamp = next.map(|next| {
                 let head = next.batch.head(&next.batch.records[next.record as usize]);
                 encodings.get(next.batch.encoding)?.property(head, "timestamp")?.parse().ok()
             });
-            measured.insert(id, Contents { unacked_bytes, transient, paged, head_timestamp });
+            measured.insert(
+                id,
+                Contents { unacked_bytes, delayed_bytes, transient, paged, head_timestamp },
+            );
         }
         tokio::task::yield_now().await;
     }
@@ -46,7 +52,8 @@ impl Contents {
     pub(super) fn storage(&self, stats: &QueueStats, is_stream: bool) -> QueueStorage {
         // The ready messages of a stream include those that are being delivered.
         let unacked_bytes = if is_stream { 0 } else { self.unacked_bytes };
-        let (messages, bytes) = (stats.ready + stats.unacked, stats.ready_bytes + unacked_bytes);
+        let (messages, bytes) =
+            (stats.messages(), stats.ready_bytes + unacked_bytes + self.delayed_bytes);
         let bytes_of =
             |part: u64| if part == 0 { Some(0) } else { (part == messages).then_some(bytes) };
         let persistent = messages.saturating_sub(self.transient);

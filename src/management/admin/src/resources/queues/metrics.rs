@@ -36,9 +36,7 @@ static METRICS: [Grouped; 16] = [
         "Messages delivered and not yet acknowledged",
         |q| q.unacked,
     ),
-    gauge("queue_coarse_metrics", "queue_messages", "Messages in the queue", |q| {
-        q.ready + q.unacked
-    }),
+    gauge("queue_coarse_metrics", "queue_messages", "Messages in the queue", QueueStats::messages),
     gauge("queue_consumer_count", "queue_consumers", "Consumers of the queue", |q| {
         q.consumers.into()
     }),
@@ -152,11 +150,7 @@ pub(crate) async fn pieces(
     if !is_wanted("queue_metrics") {
         return Ok(pieces);
     }
-    let ids = rows
-        .iter()
-        .filter(|row| row.stats.ready + row.stats.unacked > 0)
-        .map(|row| row.id)
-        .collect();
+    let ids = rows.iter().filter(|row| row.stats.messages() > 0).map(|row| row.id).collect();
     let measured = Arc::new(measure(api, ids).await?);
     for (name, help, value) in MEASURED {
         let (about, measured) = ((format!("{prefix}queue_{name}"), help), Arc::clone(&measured));

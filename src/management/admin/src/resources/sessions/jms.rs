@@ -69,7 +69,7 @@ impl Listed<'_> {
     /// Its messages and its consumers.
     fn counts(&self) -> (u64, u32) {
         let stats = self.1.get(self.0.queue.id).map(|known| &known.stats);
-        stats.map_or((0, 0), |stats| (stats.ready + stats.unacked, stats.consumers))
+        stats.map_or((0, 0), |stats| (stats.messages(), stats.consumers))
     }
 }
 

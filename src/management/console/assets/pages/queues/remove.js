@@ -49,13 +49,13 @@ async function trashChoice(all, operation) {
 /** @param {Api.Queue[]} all @param {() => void} [then] */
 export async function purgeQueues(all, then) {
   const ready = (/** @type {Api.Queue} */ queue) => queue.messages_ready
-  const held = sum(all, (queue) => queue.messages_unacknowledged)
+  const held = sum(all, (queue) => queue.messages - queue.messages_ready)
   const trash = await trashChoice(all, 'purge')
   ask({
     title: `Purge ${nameOf(all)}?`, action: 'Purge', isDangerous: true, typed: nameOf(all),
     content: [preview(all, ready),
       notice('warning', `${counted(sum(all, ready), 'ready message')} will be deleted.`,
-        held > 0 && ` ${counted(held, 'unacknowledged message')} will be kept.`), ...trash.content],
+        held > 0 && ` ${counted(held, 'unacknowledged or delayed message')} will be kept.`), ...trash.content],
     requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}/contents${trash.query(at)}` })),
     done: all.length === 1 ? 'Queue purged.' : `${nameOf(all)} purged.`, then,
   })
@@ -63,8 +63,8 @@ export async function purgeQueues(all, then) {
 
 /** @param {Api.Queue[]} all @param {() => void} then */
 export async function deleteQueues(all, then) {
-  /** @param {Api.Queue & Pick<Api.QueueDetails, 'messages_delayed' | 'parked'>} queue */
-  const lost = (queue) => queue.messages + (queue.messages_delayed ?? 0) + (queue.parked?.messages ?? 0)
+  /** @param {Api.Queue & Pick<Api.QueueDetails, 'parked'>} queue */
+  const lost = (queue) => queue.messages + (queue.parked?.messages ?? 0)
   const [messages, consumers] = [sum(all, lost), sum(all, (queue) => queue.consumers)]
   const trash = await trashChoice(all, 'delete')
   ask({
@@ -73,8 +73,8 @@ export async function deleteQueues(all, then) {
       messages + consumers > 0 && notice('warning',
         messages > 0 && `${counted(messages, 'message')} will be deleted. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled.`),
-      all.some((queue) => !('messages_delayed' in queue))
-        && el('p', {}, 'Delayed and parked messages are deleted too, and are not counted here.'),
+      all.some((queue) => !('consumer_details' in queue))
+        && el('p', {}, 'Parked messages are deleted too, and are not counted here.'),
       ...trash.content],
     requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}${trash.query(at)}` })),
     done: all.length === 1 ? 'Queue deleted.' : `${nameOf(all)} deleted.`, then,
