@@ -202,7 +202,7 @@ impl Engine {
         // clients are told nothing before later entries are committed, which follow it in the log.
         // Nobody else reads this log.
         let (ledger, term) = (&state_machine.ledger, node.term());
-        let upgrade = Upgrade::of_single_node(ledger);
+        let upgrade = Upgrade::of_single_node(ledger, &options.shares);
         let mut facts = ledger.term_facts(term, options.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
         upgrade.notices.iter().for_each(Notice::log);
@@ -427,7 +427,8 @@ impl Engine {
         let ledger = &self.state_machine.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
         elected.proposed = Some(term);
-        let upgrade = Upgrade::of_cluster(ledger, elected.election.readable_format);
+        let upgrade =
+            Upgrade::of_cluster(ledger, elected.election.readable_format, &self.dispatcher.shares);
         let mut facts = ledger.term_facts(term, self.dispatcher.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
         elected.conversions = upgrade.notices;

@@ -15,8 +15,12 @@ pub trait TopicSubscriber {
     /// Whether such a consumer's message with `routing_key` belongs to no current subscription.
     fn is_leftover(&self, routing_key: &str) -> bool;
 
-    /// Settles messages that the user may not read, without sending them.
+    /// Settles messages of one topic that the user may not read, without sending them.
     fn withhold(&mut self, delivery: &Delivery);
+
+    /// Whether a binding belongs to a subscription that waits for its permission. Its messages
+    /// count as leftovers.
+    fn is_suspended(&self, exchange: &str, binding_key: &str) -> bool;
 
     /// The user's permissions may have changed.
     fn permissions_changed(&mut self);

@@ -218,6 +218,11 @@ impl Clients {
         self.memory_bytes
     }
 
+    /// How many sessions hold a queue.
+    pub(crate) fn holder_count(&self, queue: QueueId) -> usize {
+        self.holders.get(&queue).map_or(0, RedBlackTreeSetSync::size)
+    }
+
     /// The first session that holds a queue.
     pub(crate) fn holder_of(&self, queue: QueueId) -> Option<(&ClientKey, &Arc<Client>)> {
         self.map.get_key_value(self.holders.get(&queue)?.first()?)

@@ -47,6 +47,14 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The routing key under which the message at `offset` is delivered.
+    #[inline]
+    pub fn routing_key(&self, offset: u32) -> &str {
+        let Delivery { batch, annotations, record, .. } = self;
+        let moved = annotations.as_deref().and_then(|it| it.routing_key.as_deref());
+        moved.unwrap_or_else(|| batch.routing_key(&batch.records[(record + offset) as usize]))
+    }
+
     /// The offset of the message `sequence`, if it comes from a stream.
     #[inline]
     pub fn stream_offset(&self, sequence: Sequence) -> Option<Offset> {

@@ -37,7 +37,7 @@ pub enum DiscardReason {
     QueueExpired,
     /// The persistent session that held its queue has ended or unsubscribed.
     SessionEnded,
-    /// There was no room to retain it.
+    /// It is a will or has QoS 0, and there was no room to retain it.
     RetainedLimit,
     /// It exceeds an MQTT subscriber's maximum packet size.
     TooLarge,
@@ -49,7 +49,7 @@ pub enum DiscardReason {
     ConsumerClosed,
     /// It has QoS 0, and its MQTT subscriber is offline.
     Offline,
-    /// Its offline MQTT session was ended, because it would have set off the disk alarm.
+    /// Its subscriber did not read, and the broker ended its session before that set off an alarm.
     SessionEvicted,
 }
 

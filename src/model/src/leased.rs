@@ -184,4 +184,6 @@ pub mod attributes {
     pub const DEAD_LETTER_QUEUE: &str = "dead_letter_queue";
     /// Failed deliveries that a message may have before it goes there.
     pub const DELIVERY_LIMIT: &str = "delivery_limit";
+    /// Which declared length limits do not apply: `messages`, `bytes` or `both`. The upgrade sets it.
+    pub const UNLIMITED: &str = "amq.unlimited";
 }

@@ -6,8 +6,8 @@ use crate::presence;
 /// subscription. The two bytes of its packet identifier follow.
 pub const CLAIM_NOTE: u8 = b'c';
 
-/// The first byte of the key of a session's note that marks a suspended subscription, which
-/// collects no messages. Its filter follows.
+/// The first byte of the key of a session's note that marks a subscription whose binding a release
+/// before 0.6 has removed, for lack of permission. Its filter follows.
 pub const SUSPENDED_NOTE: u8 = b'v';
 
 const ASSIGNED_ID_PREFIX: &str = "isthmus-";

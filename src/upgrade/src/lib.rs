@@ -9,6 +9,7 @@ mod conversion;
 mod delivery_streams;
 mod document;
 mod flags;
+mod mqtt_queues;
 mod notice;
 mod policies;
 mod queries;

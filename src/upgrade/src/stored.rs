@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger};
+use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger, ShareOptions};
 use isthmus_model::{
     Batch, Command, ManageOp, Publish, RecordFlags, SettingKey, SettingKind, Table,
 };
@@ -26,25 +26,26 @@ pub struct Upgrade {
 
 impl Upgrade {
     /// The upgrade for a node that is not in a cluster.
-    pub fn of_single_node(ledger: &Ledger) -> Upgrade {
-        Upgrade::to(ledger, FORMAT_NEWEST)
+    pub fn of_single_node(ledger: &Ledger, shares: &ShareOptions) -> Upgrade {
+        Upgrade::to(ledger, FORMAT_NEWEST, shares)
     }
 
     /// The upgrade for a cluster's leader, whose connected members all read `readable`.
     ///
     /// A log in format 6 keeps it until the log shows that all members read the next, so that they
     /// can roll back. New and older logs switch at once, because no term runs in their formats.
-    pub fn of_cluster(ledger: &Ledger, readable: u32) -> Upgrade {
+    pub fn of_cluster(ledger: &Ledger, readable: u32, shares: &ShareOptions) -> Upgrade {
         let format = if ledger.format() < FORMAT_6 { readable } else { ledger.format() };
-        Upgrade::to(ledger, format)
+        Upgrade::to(ledger, format, shares)
     }
 
-    fn to(ledger: &Ledger, format: u32) -> Upgrade {
+    fn to(ledger: &Ledger, format: u32, shares: &ShareOptions) -> Upgrade {
         let (settings, keeps_format_6) = (ledger.settings(), format == FORMAT_6);
         let mut upgrade = Upgrade { format, ..Upgrade::default() };
         // Repeated in each term, because a leader with release 0.5 may have disabled a flag again.
         if ledger.format() < FORMAT_NEWEST && !ledger.topology().vhosts().is_empty() {
-            let conversion = Conversion::of_ledger(ledger, keeps_format_6);
+            let mut conversion = Conversion::of_ledger(ledger, keeps_format_6);
+            conversion.convert_mqtt_queues(shares);
             upgrade.facts = conversion.attribute_facts(ledger);
             conversion.changes().for_each(|(key, value)| upgrade.set(key, Some(Arc::clone(value))));
             upgrade.notices = conversion.notices().to_vec();
@@ -140,6 +141,14 @@ mod tests {
         ledger
     }
 
+    fn of_single_node(ledger: &Ledger) -> Upgrade {
+        Upgrade::of_single_node(ledger, &ShareOptions::default())
+    }
+
+    fn of_cluster(ledger: &Ledger, readable: u32) -> Upgrade {
+        Upgrade::of_cluster(ledger, readable, &ShareOptions::default())
+    }
+
     fn enabled(ledger: &Ledger) -> usize {
         ledger.settings().of_kind(SettingKind::Behaviour).count()
     }
@@ -149,9 +158,9 @@ mod tests {
         for (ledger, format) in
             [(Ledger::new(), 7), (stored_in(2), 7), (stored_in(5), 7), (stored_in(6), 6)]
         {
-            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_NEWEST).format, format);
-            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_6).format, FORMAT_6);
-            assert_eq!(Upgrade::of_single_node(&ledger).format, FORMAT_NEWEST);
+            assert_eq!(of_cluster(&ledger, FORMAT_NEWEST).format, format);
+            assert_eq!(of_cluster(&ledger, FORMAT_6).format, FORMAT_6);
+            assert_eq!(of_single_node(&ledger).format, FORMAT_NEWEST);
         }
     }
 
@@ -159,16 +168,16 @@ mod tests {
     fn flags_are_enabled_in_format_6_and_removed_afterwards() {
         let mut ledger = stored_in(FORMAT_6);
         for _ in 0..2 {
-            let upgrade = Upgrade::of_cluster(&ledger, FORMAT_NEWEST);
+            let upgrade = of_cluster(&ledger, FORMAT_NEWEST);
             begin_term(&mut ledger, upgrade);
             assert_eq!((ledger.format(), enabled(&ledger)), (FORMAT_6, Flag::ALL.len()));
-            assert_eq!(Upgrade::of_cluster(&ledger, FORMAT_NEWEST).facts, []);
+            assert_eq!(of_cluster(&ledger, FORMAT_NEWEST).facts, []);
             // As a leader with release 0.5 can do.
             apply(&mut ledger, vec![Fact::Setting { key: Flag::QueueTrash.key(), value: None }]);
         }
-        let upgrade = Upgrade::of_single_node(&ledger);
+        let upgrade = of_single_node(&ledger);
         begin_term(&mut ledger, upgrade);
         assert_eq!((ledger.format(), enabled(&ledger)), (FORMAT_NEWEST, 0));
-        assert_eq!(Upgrade::of_single_node(&ledger).facts, []);
+        assert_eq!(of_single_node(&ledger).facts, []);
     }
 }

@@ -12,6 +12,7 @@ from pika.exceptions import NackError
 
 from helpers import Consumer
 from members import Mesh, numbers, until
+from rawmqtt import Mqtt
 
 FALLBACK = "federation.dead-letters"
 BUFFER = "mesh: amq.direct -> west"
@@ -227,6 +228,18 @@ def test_dead_letters_without_a_target_are_kept_only_for_linked_queues(mesh):
     west.kill()
     west.start()
     assert west.bodies(FALLBACK, 3) == [b"q-shared", b"federated", b"expired"]
+
+
+def test_the_copies_of_a_full_mqtt_session_are_kept(mesh):
+    east, west = mesh
+    exchange = federate(mesh)
+    west.add_policy("sessions", "^mqtt-subscription-", max_length=2, overflow="reject-publish")
+    with Mqtt(west.ports["mqtt"], client_id="device", lasts_s=600) as device:
+        device.subscribe("k")
+    subscribe(mesh, exchange)
+    east.publish("k", numbers(9), exchange)
+    assert west.bodies("inbox", 9) == numbers(9)
+    assert west.bodies(FALLBACK, 7) == numbers(9)[2:]
 
 
 def test_a_queue_that_stays_full_does_not_stall_other_subscribers(mesh, exchange):

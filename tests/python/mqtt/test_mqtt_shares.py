@@ -69,7 +69,7 @@ def test_a_device_that_stops_reading_blocks_nobody(
             if number % 10 == 0:
                 assert application.publish("commands", b"%d" % number) == 0
                 assert pump.receive().payload == b"%d" % number
-        assert discarded(broker, "maxlen") + discarded(broker, "queue_deleted") > 100
+        assert discarded(broker, "maxlen") + discarded(broker, "session_evicted") > 100
         names(broker, "slow_subscriber", "Client camera")
         if not lasts_s:
             eventually(lambda: len(api(broker, "GET", "mqtt/clients")[1]) == 2, 60)

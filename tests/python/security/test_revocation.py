@@ -9,7 +9,7 @@ import pytest
 import rawamqp10
 import rawopenwire
 from helpers import PATIENCE_S, channel_closes, connection_closes, eventually
-from rawmqtt import DISCONNECT, Mqtt
+from rawmqtt import DISCONNECT, PUBACK, PUBLISH, PUBREC, Mqtt, packet, text
 from rawstomp import Stomp
 from test_mqtt import api, permit, queues
 from test_mqtt_shares import findings
@@ -144,13 +144,14 @@ def test_a_resumed_mqtt_session_gets_only_permitted_topics(own_isthmus):
     restrict(broker, "device", read="^open$")
     broker.restart()
     assert publish_and_resume("secret", "open") == "open"
-    # The subscription was unbound, and returns with the first connection that may have it.
+    assert publish_and_resume("secret", "open") == "open"
     restrict(broker, "device")
     broker.restart()
-    eventually(lambda: "Client device is offline" in findings(broker, "subscription_suspended"))
-    assert publish_and_resume("secret", "open") == "open"
-    assert publish_and_resume("secret") == "secret"
-    eventually(lambda: not findings(broker, "subscription_suspended"))
+    with Mqtt(broker.ports["mqtt"]) as publisher:
+        publisher.publish("secret", b"later")
+    with mqtt_as(broker, "device", 4, lasts_s=600) as client:
+        assert [client.receive().payload for _ in range(3)] == [b"m", b"m", b"later"]
+    assert not findings(broker, "subscription_suspended")
 
 
 @pytest.mark.parametrize("resubscribes", [False, True])
@@ -171,7 +172,7 @@ def test_a_suspended_mqtt_subscription_resumes_with_its_permission(isthmus, user
             assert client.receives_nothing(0.1)
             restrict(isthmus, user)
             eventually(lambda: publisher.publish(user, b"new") == 0 and not client.receives_nothing(0.1))
-            assert client.receive().payload == (b"backlog" if prefix else b"new")
+            assert client.receive().payload == (b"backlog" if qos else b"new")
     mqtt_as(isthmus, user).disconnect()
 
 
@@ -194,6 +195,66 @@ def test_a_refused_mqtt_subscriber_is_reported_and_recovers_with_its_permission(
         assert other.receives_nothing()
     with mqtt_as(isthmus, user) as client:
         assert client.subscribe(prefix + user) == 1
+
+
+@pytest.mark.parametrize("qos", [1, 2])
+def test_a_long_backlog_waits_for_its_permission_in_order(isthmus, user, qos):
+    """Its messages alternate with permitted ones, in more ranges than other consumers may decline."""
+    count = 5000 if qos == 1 else 50
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        assert [client.subscribe(f"{user}/{level}", qos) for level in ("open", "secret")] == [qos] * 2
+    restrict(isthmus, user, read="open$")
+    with Mqtt(isthmus.ports["mqtt"]) as publisher:
+        for first in range(0, count, 50):
+            publisher.write(b"".join(
+                packet(PUBLISH, qos << 1, text(f"{user}/{level}") + publisher.next_id() + b"\x00%d" % number)
+                for number in range(first, first + 50) for level in ("secret", "open")))
+            for _ in range(100):
+                publisher.read(PUBACK if qos == 1 else PUBREC)
+
+    def receives_all(client, level):
+        for number in range(count):
+            delivery = client.receive()
+            assert delivery[:3] == (f"{user}/{level}", b"%d" % number, qos)
+            client.settle(delivery)
+        assert client.receives_nothing()
+
+    with mqtt_as(isthmus, user, lasts_s=60) as client:
+        receives_all(client, "open")
+        # Asking for another QoS in vain does not end the subscription.
+        assert client.subscribe(f"{user}/secret", 0) == 0x87
+        restrict(isthmus, user)
+        receives_all(client, "secret")
+        restrict(isthmus, user, read="open$")
+        client.read(DISCONNECT)
+    mqtt_as(isthmus, user).disconnect()
+
+
+@pytest.mark.parametrize("protocol", ["openwire", "stomp"])
+def test_a_durable_subscription_outlasts_a_missing_permission(isthmus, user, protocol):
+    def attach(stack):
+        if protocol == "stomp":
+            client = stack.enter_context(Stomp(isthmus.ports["stomp"], login=user, passcode="secret"))
+            client.request("SUBSCRIBE", destination=f"/topic/{user}", id=user, durable="true",
+                           **{"auto-delete": "false", "ack": "client"})
+            return lambda: client.read("MESSAGE").body
+        client = stack.enter_context(rawopenwire.OpenWire(isthmus.ports["any"]).login(user, user))
+        client.consume(f"topic://{user}", durable="d")
+        return lambda: client.receive().content
+
+    with contextlib.ExitStack() as stack:
+        attach(stack)
+    with Mqtt(isthmus.ports["mqtt"]) as publisher:
+        publisher.publish(user.replace(".", "/"), b"before")
+        restrict(isthmus, user, read="^typo$")
+        with contextlib.ExitStack() as stack, pytest.raises((rawopenwire.Refused, AssertionError), match="refused"):
+            attach(stack)
+        restrict(isthmus, user)
+        publisher.publish(user.replace(".", "/"), b"after")
+    with contextlib.ExitStack() as stack:
+        receive = attach(stack)
+        assert receive().endswith(b"before")
+        assert receive().endswith(b"after")
 
 
 def test_the_backlog_of_a_forbidden_mqtt_subscription_stays_withheld_after_unsubscribing(isthmus, user):

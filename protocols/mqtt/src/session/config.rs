@@ -45,9 +45,9 @@ pub struct SessionConfig {
     /// What response topics are made of, for clients of 5.0 that ask; empty for nothing.
     pub response_information: Arc<str>,
     /// Messages at the most that wait for a client in each of its queues of QoS 1 and 2.
-    pub queue_length_max: u64,
+    pub queue_length_max: Option<u64>,
     /// Bytes of bodies at the most that do.
-    pub queue_bytes_max: u64,
+    pub queue_bytes_max: Option<u64>,
     /// What happens to further messages: old ones are dropped, or new ones refused.
     pub queue_overflow: Overflow,
     /// Messages at the most that wait for a connected client that is to get them with QoS 0.
@@ -125,8 +125,8 @@ impl SessionConfig {
             receive_max: 1_000,
             topic_alias_max: 16,
             response_information: Arc::from(""),
-            queue_length_max: 100_000,
-            queue_bytes_max: 1 << 30,
+            queue_length_max: None,
+            queue_bytes_max: None,
             queue_overflow: Overflow::DropHead,
             qos0_length_max: 10_000,
             qos0_bytes_max: 64 << 20,

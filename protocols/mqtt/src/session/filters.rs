@@ -78,8 +78,6 @@ pub(super) struct Filters {
     asked_bytes: u32,
     /// Active ones with a Subscription Identifier.
     with_id: u32,
-    /// Whether a stored subscription has lost its permission. Its lane may still hold its messages.
-    pub(super) has_revoked: bool,
     /// A bit for each lane that may hold messages of a subscription that has ended.
     lanes_with_leftovers: u8,
     /// How many are active of each class, in the order of the classes; none that has none.
@@ -169,7 +167,7 @@ impl Filters {
 
     /// Whether `lane` would deliver messages that no subscription's permission check covers.
     pub(super) fn may_deliver_leftovers(&self, lane: Lane) -> bool {
-        !self.has_revoked && self.lanes_with_leftovers & 1 << lane.number() != 0
+        self.lanes_with_leftovers & 1 << lane.number() != 0
     }
 
     /// Whether an active filter matches `routing_key`.
@@ -182,6 +180,11 @@ impl Filters {
         let mut is_found = false;
         self.for_each_match(&topic, |_| is_found = true);
         is_found
+    }
+
+    /// Whether an active filter of `lane` matches `routing_key`.
+    pub(super) fn matches_in(&mut self, lane: Lane, routing_key: &str) -> bool {
+        self.matched(routing_key).of(lane).is_some()
     }
 
     /// One of `class` more, or less.
@@ -234,7 +237,7 @@ impl Filters {
 
     /// What every message of `lane` is for, if that is the same for all of them.
     fn same_for_all(&self, lane: Lane) -> Option<Granted> {
-        if self.with_id > 0 || self.has_revoked || lane == Lane::Qos0 && self.has_any(Lane::Qos1) {
+        if self.with_id > 0 || lane == Lane::Qos0 && self.has_any(Lane::Qos1) {
             return None;
         }
         let mut classes = self.classes_of(lane);
@@ -277,7 +280,7 @@ impl Filters {
         }
         match matched.of(lane) {
             Some(granted) => Some(granted.clone()),
-            None if is_system || self.has_revoked => None,
+            None if is_system => None,
             None => Some(self.unmatched(lane)),
         }
     }

@@ -137,15 +137,15 @@ impl SessionConfig {
         let (length_max, bytes_max, overflow) = if lane.is_acknowledged() {
             (self.queue_length_max, self.queue_bytes_max, self.queue_overflow)
         } else {
-            (self.qos0_length_max, self.qos0_bytes_max, Overflow::DropHead)
+            (Some(self.qos0_length_max), Some(self.qos0_bytes_max), Overflow::DropHead)
         };
         QueueDef {
             name: lane.queue(client),
             lifetime,
             auto_delete: false,
             options: SharedOptions::from(QueueOptions {
-                length_max: Some(length_max),
-                bytes_max: Some(bytes_max),
+                length_max,
+                bytes_max,
                 overflow,
                 ..QueueOptions::default()
             }),

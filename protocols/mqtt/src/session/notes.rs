@@ -8,7 +8,7 @@
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
-//! | `v` filter | | the subscription is suspended, and its binding is removed |
+//! | `v` filter | | an earlier release has suspended the subscription, and removed its binding |
 //! | `u` | | the session is imported, and its client has not connected yet |
 //! | `import` | | the progress of that import, which only the importer reads |
 //! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |
@@ -194,9 +194,9 @@ pub(super) fn queued_qos0(is_there: bool) -> Note {
     mark(QUEUED_QOS0, &[], is_there)
 }
 
-/// Whether a subscription is suspended, and its binding is removed.
-pub(super) fn suspended(filter: &str, is_there: bool) -> Note {
-    mark(SUSPENDED, filter.as_bytes(), is_there)
+/// That a subscription whose binding an earlier release removed has it again, or has ended.
+pub(super) fn not_suspended(filter: &str) -> Note {
+    mark(SUSPENDED, filter.as_bytes(), false)
 }
 
 #[cfg(test)]

@@ -63,6 +63,13 @@ pub(super) type Waiting = CompactQueue<(Time, Delivery)>;
 
 impl MqttSession {
     pub(super) fn deliver(&mut self, deliveries: &[Delivery]) {
+        if self.has_suspended() {
+            return self.deliver_unsuspended(deliveries);
+        }
+        self.deliver_runs(deliveries);
+    }
+
+    pub(super) fn deliver_runs(&mut self, deliveries: &[Delivery]) {
         for delivery in deliveries {
             if self.deliver_encoded_once(delivery) {
                 continue;
@@ -129,8 +136,7 @@ impl MqttSession {
         let held = Held { queue: delivery.queue, sequence, epoch: delivery.epoch };
         let lane = Lane::from_number(delivery.consumer.0);
         let annotations = delivery.annotations.as_deref();
-        let moved = annotations.and_then(|a| a.routing_key.as_deref());
-        let key = moved.unwrap_or_else(|| batch.routing_key(record));
+        let key = delivery.routing_key(offset);
         if is_replay_consumer(delivery.consumer) {
             return self.deliver_replayed(delivery, record, held, key);
         }
@@ -243,9 +249,7 @@ impl MqttSession {
                 granted.map_err(|_| Outcome::Requeue)?
             }
         };
-        // Rejecting dead-letters or counts the messages of a revoked subscription.
-        let has_revoked = self.subscriptions.filters.has_revoked;
-        granted.ok_or(if has_revoked { Outcome::Reject } else { Outcome::Accept })
+        granted.ok_or(Outcome::Accept)
     }
 
     /// The packet identifier of a delivery; `None` if it must wait.

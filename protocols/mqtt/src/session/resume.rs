@@ -36,6 +36,10 @@ pub(super) enum Resuming {
     Replay(ConsumerId),
     /// The binding of a suspended subscription.
     Retry(Box<str>),
+    /// The same, asked for before the latest change of permissions.
+    Outdated,
+    /// The detaching of a lane that is to get its declined messages again.
+    Restart(Lane),
     /// The permission for a refused subscription.
     Check(Box<str>),
 }
@@ -134,18 +138,26 @@ impl MqttSession {
         }
         // Durable bindings too: that checks their permissions before anything is delivered.
         for (filter, options) in own {
-            let lane = options.lane();
-            let change = TopologyChange::Bind(self.binding(filter, self.lane_queue(lane)));
-            let what = Resuming::Filter(filter.into(), options);
-            self.ask_again(what, |token| Command::Topology { token, change });
+            self.bind_again(filter, options);
         }
         for lane in lanes {
-            let attach = self.lane_attach(lane, Token::SILENT);
-            self.ask_again(Resuming::Lane, |token| Command::Attach(Attach { token, ..attach }));
+            self.attach_lane(lane);
         }
         for (text, options) in shared {
             self.resume_group(text, options);
         }
+    }
+
+    /// Binds a filter that the session has already. If that is refused, the filter is suspended.
+    pub(super) fn bind_again(&mut self, filter: &str, options: Options) {
+        let change = TopologyChange::Bind(self.binding(filter, self.lane_queue(options.lane())));
+        let what = Resuming::Filter(filter.into(), options);
+        self.ask_again(what, |token| Command::Topology { token, change });
+    }
+
+    pub(super) fn attach_lane(&mut self, lane: Lane) {
+        let attach = self.lane_attach(lane, Token::SILENT);
+        self.ask_again(Resuming::Lane, |token| Command::Attach(Attach { token, ..attach }));
     }
 
     pub(super) fn resume_group(&mut self, text: &str, options: Options) {
@@ -191,6 +203,13 @@ impl MqttSession {
             self.check_done(filter, result);
             return true;
         }
+        if let Resuming::Restart(lane) = what {
+            self.lane_detached(lane);
+            return true;
+        }
+        if what == Resuming::Outdated {
+            return true;
+        }
         if let (Resuming::Replay(consumer), Ok(Reply::Number(_))) = (&what, result)
             && let Some(attach) = self.attach_replay(*consumer)
         {
@@ -205,7 +224,7 @@ impl MqttSession {
             Resuming::Group(text) => {
                 Filter::parse(text).is_ok_and(|f| is_without_system(f.filter, error))
             }
-            Resuming::Lane | Resuming::Replay(_) | Resuming::Retry(_) | Resuming::Check(_) => false,
+            _ => false,
         };
         match (&what, error) {
             _ if is_system => {}

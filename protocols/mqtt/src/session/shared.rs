@@ -153,8 +153,8 @@ impl MqttSession {
         };
         let options = QueueOptions {
             expires_ms: Some(self.config.shared_expires_ms),
-            length_max: Some(self.config.queue_length_max),
-            bytes_max: Some(self.config.queue_bytes_max),
+            length_max: self.config.queue_length_max,
+            bytes_max: self.config.queue_bytes_max,
             overflow: self.config.queue_overflow,
             ..QueueOptions::default()
         };

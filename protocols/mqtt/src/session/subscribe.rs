@@ -298,7 +298,9 @@ impl MqttSession {
         let change = TopologyChange::Bind(self.binding(text, self.lane_queue(lane)));
         grants.bindings.push((index, step, change));
         // The new binding first: no message falls between the two [MQTT-3.8.4-4].
-        if let Some(before) = before.filter(|before| before.lane() != lane) {
+        // A suspended subscription keeps its binding unless the new one is allowed.
+        let is_suspended = self.suspended(text).is_some();
+        if let Some(before) = before.filter(|before| before.lane() != lane && !is_suspended) {
             let step = Step::Replaced { filter: text.into(), before };
             let queue = self.lane_queue(before.lane());
             let change = TopologyChange::Unbind(self.binding(text, queue));
@@ -544,10 +546,7 @@ impl MqttSession {
                 None => self.establish_replay(request, consumer, options),
             },
             Step::Replay { consumer, options } => self.establish_replay(request, consumer, options),
-            Step::Bind { filter, options } => {
-                self.take_suspended(&filter);
-                self.subscriptions.filters.activate(&filter, Some(options));
-            }
+            Step::Bind { filter, options } => self.activate_filter(&filter, options),
             Step::Replaced { filter, before } => {
                 // The new binding was refused: now there is none.
                 let active = self.subscriptions.filters.active(&filter);

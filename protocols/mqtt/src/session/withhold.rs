@@ -8,7 +8,9 @@ use super::MqttSession;
 use super::lanes::Lane;
 use super::packet_ids::Held;
 use super::replays::is_replay_consumer;
+use super::suspended::DECLINE;
 use crate::ReasonCode;
+use crate::convert::topic::swapped_text;
 
 impl TopicSubscriber for MqttSession {
     fn exchange_of(&self, routing_key: &str) -> &str {
@@ -27,12 +29,12 @@ impl TopicSubscriber for MqttSession {
 
     fn withhold(&mut self, delivery: &Delivery) {
         let lane = Lane::from_number(delivery.consumer.0);
-        // Otherwise anybody could join a group and destroy the messages of its other members.
-        let for_others = Outcome::Modify { delivery_failed: false, undeliverable_here: true };
         let is_own = lane.is_some() || is_replay_consumer(delivery.consumer);
-        let outcome = if is_own { Outcome::Accept } else { for_others };
+        // Otherwise anybody could join a group and destroy the messages of its other members.
+        let waits = !is_own || self.must_wait(delivery, 0);
+        let outcome = if waits { DECLINE } else { Outcome::Accept };
         for sequence in delivery.first..delivery.first + u64::from(delivery.len) {
-            if lane.is_some() {
+            if lane.is_some() && !waits {
                 self.report_discard(DiscardReason::Forbidden);
             }
             if lane.is_none_or(Lane::is_acknowledged) {
@@ -40,6 +42,11 @@ impl TopicSubscriber for MqttSession {
                 self.settle(held, 1, outcome);
             }
         }
+    }
+
+    fn is_suspended(&self, exchange: &str, binding_key: &str) -> bool {
+        let filter = swapped_text(binding_key);
+        self.suspended(&filter).is_some() && **self.source_of(&filter) == *exchange
     }
 
     fn permissions_changed(&mut self) {

@@ -37,7 +37,12 @@ impl Connection {
     }
 
     pub(super) fn uses_listed(&mut self, result: Result<Reply, CommandError>) {
-        if let Ok(Reply::Uses(uses)) = result {
+        if let Ok(Reply::Uses(mut uses)) = result {
+            if let Some(subscriber) = self.session.topic_subscriber() {
+                uses.retain(|it| {
+                    !matches!(it, Use::Topic(Action::Read, from, key) if subscriber.is_suspended(from, key))
+                });
+            }
             self.rare().recheck = Some(Box::new(Recheck { uses, asking: None }));
         }
     }

@@ -60,7 +60,7 @@ impl Connection {
             ) else {
                 break;
             };
-            let key = topic_of(delivery, 0);
+            let key = delivery.routing_key(0);
             let exchange = subscriber.exchange_of(key);
             let checked = if subscriber.may_deliver_leftovers(delivery.consumer)
                 && subscriber.is_leftover(key)
@@ -86,7 +86,8 @@ impl Connection {
                 access.decided();
             }
             moved = true;
-            let len = 1 + (1..delivery.len).take_while(|at| topic_of(delivery, *at) == key).count();
+            let len =
+                1 + (1..delivery.len).take_while(|at| delivery.routing_key(*at) == key).count();
             let run = split_off(delivery, len as u32);
             if delivery.len == 0 {
                 screening.deliveries.pop_front();
@@ -116,15 +117,8 @@ fn has_leftovers(subscriber: &dyn TopicSubscriber, delivery: &Delivery) -> bool 
     let mut previous = None;
     subscriber.may_deliver_leftovers(delivery.consumer)
         && (0..delivery.len)
-            .map(|offset| topic_of(delivery, offset))
+            .map(|offset| delivery.routing_key(offset))
             .any(|key| previous.replace(key) != Some(key) && subscriber.is_leftover(key))
-}
-
-/// The routing key under which the message at `offset` is delivered.
-fn topic_of(delivery: &Delivery, offset: u32) -> &str {
-    let Delivery { batch, annotations, record, .. } = delivery;
-    let moved = annotations.as_deref().and_then(|annotations| annotations.routing_key.as_deref());
-    moved.unwrap_or_else(|| batch.routing_key(&batch.records[(record + offset) as usize]))
 }
 
 /// Takes the first `len` messages off `delivery`.

@@ -417,11 +417,12 @@ impl Leading {
                         "message dropped at its delivery limit; the queue has no dead-letter exchange"
                     );
                 }
-                Warning::NotRetained { vhost, exchange, total } if total.is_power_of_two() => {
+                Warning::SessionEvicted { client, queue, messages } => {
                     tracing::warn!(
-                        %vhost, %exchange, total,
-                        "dead letter or delayed message not retained; the vhost has reached \
-                         limits.retained_bytes"
+                        vhost = %client.vhost, user = &*client.user, client_id = &*client.client,
+                        %queue, messages,
+                        "MQTT session ended: nobody reads its backlog, which was about to set off \
+                         the disk alarm"
                     );
                 }
                 Warning::NoDeadLetterTarget { vhost, queue, total } => {
@@ -441,7 +442,7 @@ impl Leading {
                     tracing::info!(%vhost, %queue, messages, "unused queue expired with its messages");
                 }
                 Warning::Client(culprit) => log_culprit(&culprit),
-                Warning::Undeliverable { .. } | Warning::NotRetained { .. } => {}
+                Warning::Undeliverable { .. } => {}
             }
         }
     }

@@ -41,6 +41,7 @@ impl Dispatcher {
         if self.turn.memory_level != MemoryLevel::Normal && self.paused.is_none() {
             self.shed_backlogs(ledger);
         }
+        self.evict_sessions(ledger);
         self.queues.end_serving();
         // A dead letter may have replaced a dying queue.
         self.clean_up_deleted_queues();

@@ -82,6 +82,7 @@ impl Dispatcher {
             && !self.catalog.is_dying(id)
         {
             self.blame_subscriber(id, messages);
+            self.queues.get_mut(id).into_iter().for_each(|it| it.rare_mut().is_evicted = true);
             self.topology_editor().delete_in_steps(id);
             self.clean_up_deleted_queues();
         }

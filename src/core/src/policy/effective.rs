@@ -244,10 +244,17 @@ impl Effective {
 fn with_attributes(def: &QueueDef, set: &Table) -> Option<QueueDef> {
     let dead_letters = set.get(attributes::DEAD_LETTER_QUEUE).and_then(Value::as_str);
     let limit = set.get(attributes::DELIVERY_LIMIT).and_then(|n| u64::try_from(n.as_i64()?).ok());
-    if dead_letters.is_none() && limit.is_none() {
+    let unlimited = set.get(attributes::UNLIMITED).and_then(Value::as_str);
+    if dead_letters.is_none() && limit.is_none() && unlimited.is_none() {
         return None;
     }
     let mut def = def.clone();
+    if matches!(unlimited, Some("messages" | "both")) {
+        def.options.length_max = None;
+    }
+    if matches!(unlimited, Some("bytes" | "both")) {
+        def.options.bytes_max = None;
+    }
     if let Some(queue) = dead_letters {
         def.options.dead_letter_exchange = Some("".into());
         def.options.dead_letter_routing_key = Some(queue.into());

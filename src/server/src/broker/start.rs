@@ -176,8 +176,7 @@ pub(super) fn start(
         },
         shares: isthmus_broker::ShareOptions {
             memory_bytes: memory_limit,
-            offline_messages_max: or_unlimited(config.mqtt.offline_messages_max.into()),
-            offline_bytes_max: or_unlimited(config.mqtt.offline_bytes_max.0),
+            ..config.mqtt.share_options()
         },
         mqtt_drops_newest: config.mqtt.queue_overflow.drops_newest(),
         on_log_failure: Box::new(|error| end_process(&error)),
@@ -201,10 +200,6 @@ pub(super) fn start(
         }
         BrokerError::Recovery { path, source }
     })
-}
-
-fn or_unlimited(limit: u64) -> u64 {
-    if limit == 0 { u64::MAX } else { limit }
 }
 
 pub(crate) fn log_options(sizes: VolumeSizes) -> LogOptions {

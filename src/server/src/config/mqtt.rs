@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isthmus_broker::ShareOptions;
 use isthmus_contract::model::Overflow;
 
 use super::checks::{empty_or, keep_alive, vhost_name};
@@ -53,15 +54,16 @@ settings! {
             check(|span| keep_alive(*span)), described("whole seconds, up to 65535s");
         /// The maximum time that the session of a disconnected client is kept; "0s" keeps none.
         session_expiry_max: SessionExpiry = "never", accepts(r#"up to 36500d, or "never""#);
-        /// The maximum number of messages in a client's queue for QoS 1 and 2. Existing queues keep
-        /// the limits that they were created with; policies can lower them.
-        queue_messages_max: u32 = 100000, range(1..=1_000_000_000);
-        /// The maximum total size of their bodies.
-        queue_bytes_max: ByteSize = "1 GiB", range("1 KiB"..="1 TiB");
+        /// The maximum number of messages in a client's queue for QoS 1 and 2; 0 is no limit.
+        /// Existing queues keep the limits that they were created with; policies can lower them.
+        queue_messages_max: u32 = 0, range(0..=1_000_000_000);
+        /// The same for the total size of their bodies.
+        queue_bytes_max: ByteSize = "0", range("0"..="1 TiB");
         /// If the queue is full, "drop-head" drops the oldest messages, and "drop-newest" the
         /// newest, as Mosquitto does; both drop QoS 0 messages first. "reject-publish" rejects
         /// new ones with the reason code 0x97 (Quota exceeded); with 3.1.1 it closes the
-        /// publisher's connection.
+        /// publisher's connection. It also keeps the broker from ending a session whose backlog
+        /// fills the disk.
         queue_overflow: QueueOverflow = "drop-head";
         /// Whether the QoS 1 and 2 subscriptions of offline clients also collect QoS 0 messages.
         queue_qos0_messages: bool = false;
@@ -94,6 +96,20 @@ settings! {
         servers: Nodes = [];
         /// The same for TLS clients.
         tls_servers: Nodes = [];
+    }
+}
+
+impl Mqtt {
+    /// The limits of sessions that the dispatcher needs.
+    pub(crate) fn share_options(&self) -> ShareOptions {
+        let or_unlimited = |limit: u64| if limit == 0 { u64::MAX } else { limit };
+        ShareOptions {
+            offline_messages_max: or_unlimited(self.offline_messages_max.into()),
+            offline_bytes_max: or_unlimited(self.offline_bytes_max.0),
+            queue_messages_max: or_unlimited(self.queue_messages_max.into()),
+            queue_bytes_max: or_unlimited(self.queue_bytes_max.0),
+            ..ShareOptions::default()
+        }
     }
 }
 

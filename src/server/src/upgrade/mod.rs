@@ -98,6 +98,7 @@ fn check_data(sources: &Sources, key_file: Option<&Path>) -> Result<Report, Stri
     if let Some(review) = Review::of(&stored.ledger) {
         report.needs_stopped_cluster = stored.has_peers && !review.allows_rolling_upgrade();
         let mut conversion = review.conversion(stored.has_peers);
+        conversion.convert_mqtt_queues(&config.mqtt.share_options());
         conversion.review_configured_bridges(config.bridges.bridges.iter().map(|it| it.parts()));
         report.notices = conversion.notices().to_vec();
         report.notices.extend(access::routes_and_policies(review, stored.ledger.settings()));

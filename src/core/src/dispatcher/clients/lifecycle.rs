@@ -134,6 +134,16 @@ impl ClientManager<'_> {
     /// Ends a persistent session. Its will is published if it still has one and `publish_will`; queues
     /// that no other session holds are deleted.
     pub(crate) fn end_client(&mut self, key: &ClientKey, publish_will: bool) {
+        self.end_client_for(key, publish_will, DiscardReason::SessionEnded);
+    }
+
+    /// The same, with the reason for discarding the messages that it holds outside of queues.
+    pub(super) fn end_client_for(
+        &mut self,
+        key: &ClientKey,
+        publish_will: bool,
+        why: DiscardReason,
+    ) {
         let Some(client) = self.clients.persistent.get(key).cloned() else { return };
         if let Some(will) = client.will.as_ref().filter(|_| publish_will) {
             self.publish_will(key, &will.batch);
@@ -143,7 +153,7 @@ impl ClientManager<'_> {
             self.queue_released(*queue);
         }
         if !key.client.starts_with(BRIDGE_CLIENT_PREFIX) {
-            self.stats.count_discards(DiscardReason::SessionEnded, client.notes.claims());
+            self.stats.count_discards(why, client.notes.claims());
         }
         for (stream, name) in client.notes.offsets() {
             if let Ok(stream) = self.catalog.topology().queue(&key.vhost, stream) {

@@ -4,6 +4,7 @@
 //! which connection has each open. [`ClientManager`] borrows what ingress does, to publish wills and to
 //! delete the queues that a session held.
 
+mod eviction;
 mod handover;
 mod held_queues;
 mod lifecycle;
@@ -64,6 +65,7 @@ pub(crate) struct ClientSessions {
     by_will: BTreeMap<WillKey, BTreeSet<ClientKey>>,
     /// `None` until the sessions take so much memory that one user could exceed their share.
     by_user: Option<shares::ByUser>,
+    eviction: eviction::Eviction,
 }
 
 /// The virtual host, user, topic and payload of a will.

@@ -117,6 +117,13 @@ impl Dispatcher {
         self.sessions.answer_since(&mut self.turn, mark, id, token, Ok(Reply::Ok));
     }
 
+    /// Closes the connection of a session that is about to be ended.
+    pub(crate) fn force_close(&mut self, ledger: &Ledger, holder: SessionId) {
+        self.report_disconnect(ledger, holder, Disconnect::Broker(CloseReason::Forced));
+        self.sessions.tell(holder, Event::Closed(CloseReason::Forced));
+        self.replace_session(ledger, holder);
+    }
+
     /// Ends the session of a client for an operator, and the connection that has it open.
     pub(super) fn end_session_of(
         &mut self,
@@ -127,9 +134,7 @@ impl Dispatcher {
     ) {
         let holder = self.clients.connection_of(key);
         if let Some(holder) = holder {
-            self.report_disconnect(ledger, holder, Disconnect::Broker(CloseReason::Forced));
-            self.sessions.tell(holder, Event::Closed(CloseReason::Forced));
-            self.replace_session(ledger, holder);
+            self.force_close(ledger, holder);
         }
         let result = if holder.is_some() || self.clients.persistent().get(key).is_some() {
             self.client_manager().end_client(key, true);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::advisory::is_subscription;
 use isthmus_model::federation::ConsumerRole;
+use isthmus_model::internal::Internal;
 use isthmus_model::{
     Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
 };
@@ -11,7 +12,7 @@ use isthmus_model::{
 use super::consumer::Consumer;
 use super::{ConsumerManager, YIELDING_CONSUMER};
 use crate::dispatcher::advisories::{Change, Source};
-use crate::dispatcher::queues::{Checkout, is_search};
+use crate::dispatcher::queues::{Checkout, Queue, is_search};
 use crate::policy::{CONSUMER_TIMEOUT, is_quorum, milliseconds};
 
 /// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
@@ -223,7 +224,13 @@ impl ConsumerManager<'_> {
         };
         let declined = consumer.declined.get_or_insert_default();
         declined.add(delivery.first, delivery.len.into());
-        if let Some((first, len)) = declined.first().filter(|_| declined.count() > DECLINED_MAX) {
+        // An MQTT session declines a whole backlog while its permission is missing, and would get
+        // the forgotten part again and again.
+        let is_mqtt = |it: &Queue| Internal::of_name(&it.def.name).is_some_and(Internal::is_mqtt);
+        if declined.count() > DECLINED_MAX
+            && !self.queues.get(consumer.queue).is_some_and(is_mqtt)
+            && let Some((first, len)) = declined.first()
+        {
             declined.take(first, len);
         }
         if let Some(queue) = self.queues.get_mut(consumer.queue)

@@ -47,9 +47,8 @@ impl DeadLetters<'_> {
         }
         if cause == Cause::FullForLink {
             let (len, bytes) = fallback.map_or((0, 0), |fallback| fallback.waiting());
-            // Copies for temporary subscribers and MQTT sessions would flood the queue.
-            let keeps_copies = queue.is_durable() && !self.clients.is_held(id);
-            return keeps_copies && len < DIVERTED_MAX.0 && bytes < DIVERTED_MAX.1;
+            // Copies for temporary subscribers would flood the queue.
+            return queue.is_durable() && len < DIVERTED_MAX.0 && bytes < DIVERTED_MAX.1;
         }
         // Messages can expire before a new leader's links start, so this relies on stored settings.
         let has_links = || {

@@ -11,7 +11,7 @@ use isthmus_model::{QueueId, Time};
 use super::{Queue, Queues};
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
-use crate::dispatcher::turn::margin_for;
+use crate::dispatcher::turn::{MARGIN_BYTES_MAX, margin_for};
 
 /// How often parked messages are compared with the free disk space.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -107,7 +107,7 @@ impl Dispatcher {
         let next_check = self.turn.clock.monotonic + PERIOD;
         self.queues.parking.next_check = next_check;
         let mut refusing = Vec::new();
-        if let Some(headroom) = self.turn.disk_headroom().filter(|it| *it < margin_for(u64::MAX)) {
+        if let Some(headroom) = self.turn.disk_headroom().filter(|it| *it < MARGIN_BYTES_MAX) {
             let size = |id: &QueueId| Some((*id, ledger.queue(*id)?.stored_bytes()));
             let sizes = Vec::from_iter(self.queues.parking.queues.iter().filter_map(size));
             for queue in too_large(&sizes, headroom).filter_map(|id| self.queues.get(id)) {

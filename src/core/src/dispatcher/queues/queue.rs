@@ -175,6 +175,8 @@ pub(crate) struct RareState {
     pub(crate) was_released: bool,
     /// When it goes into the trash unless a consumer has returned, in monotonic time.
     pub(crate) abandoned_at: Option<Time>,
+    /// Whether the broker is ending its subscriber's session for lack of disk space or memory.
+    pub(crate) is_evicted: bool,
     /// If the queue itself expires when it is unused.
     pub(crate) expiry: Option<Expiry>,
     /// If the queue expires when it is empty and unused.
@@ -499,7 +501,15 @@ impl Queue {
             return u64::MAX;
         }
         let is_full = room(options.bytes_max, bytes) == 0 || self.fills_memory(turn, 1);
-        if is_full { 0 } else { room(options.length_max, messages) }
+        if is_full { 0 } else { room(self.recall_length_max(), messages) }
+    }
+
+    /// The length limit by which recalls are paced. An MQTT queue without one is paced too, so that
+    /// a subscription does not copy a whole retained store at once.
+    fn recall_length_max(&self) -> Option<u64> {
+        const MQTT_LENGTH_MAX: u64 = 100_000;
+        let is_mqtt = || Internal::of_name(&self.def.name).is_some_and(Internal::is_mqtt);
+        self.options().length_max.or_else(|| is_mqtt().then_some(MQTT_LENGTH_MAX))
     }
 
     /// Whether an MQTT queue has more than a `part` of the memory that recalls may fill. That is
@@ -516,7 +526,7 @@ impl Queue {
         let is_free = |max: Option<u64>, used: u64| max.is_none_or(|max| used <= max / 2);
         let (options, (messages, bytes)) = (self.options(), self.waiting());
         self.rare().is_some_and(|rare| !rare.recalls.is_empty())
-            && is_free(options.length_max, messages)
+            && is_free(self.recall_length_max(), messages)
             && is_free(options.bytes_max, bytes)
             && !self.fills_memory(turn, 2)
     }

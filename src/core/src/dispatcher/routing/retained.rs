@@ -13,7 +13,6 @@ use isthmus_model::{
 
 use super::retained_shares::{RetainedUsage, Shares};
 use super::{Router, Routing};
-use crate::dispatcher::stats::Warning;
 use crate::dispatcher::turn::Turn;
 use crate::retained::{Retained, RetainedMessage};
 use crate::topology::Topology;
@@ -37,8 +36,6 @@ pub(super) struct RetainedView {
     messages: Retained,
     /// One for each retained message that expires; replaced messages leave none behind.
     expiry: BTreeSet<Timer>,
-    /// Dead letters and delayed messages that were not retained for want of room.
-    refused: u64,
     /// By virtual host.
     shares: HashMap<Arc<str>, Shares>,
 }
@@ -298,8 +295,8 @@ impl Routing {
 }
 
 impl Router<'_> {
-    /// Retains a dead letter or delayed message that the broker itself publishes. No client can be told
-    /// if there is no room, so operators are.
+    /// Retains a dead letter or delayed message that the broker itself publishes. Its publisher has
+    /// been confirmed, so it is retained even beyond the limit.
     pub(crate) fn retain_moved(
         &mut self,
         vhost: &Arc<str>,
@@ -313,17 +310,6 @@ impl Router<'_> {
         let Some(target) = RetainTarget::of(self.catalog.topology(), vhost, def, key, flags) else {
             return;
         };
-        let added = self.routing.retained_growth(&target, &run.batch.records[run.record as usize]);
-        if !self.routing.has_room_to_retain(self.turn, vhost, added, None) {
-            self.routing.retained.refused += 1;
-            self.stats.count_discards(DiscardReason::RetainedLimit, 1);
-            let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(&target.exchange.name));
-            return self.stats.warn(Warning::NotRetained {
-                vhost,
-                exchange,
-                total: self.routing.retained.refused,
-            });
-        }
         if let Some(fact) = self.routing.retain_message(
             self.turn,
             &target,

@@ -209,9 +209,13 @@ impl Router<'_> {
             queues.clear();
             queues.extend(self.holding_queue_of_vhost(vhost));
         }
-        // A delayed message is retained once it is due.
-        if route.retain_at.is_some() && self.queues.is_holding_queue(queues) {
-            route.retain_at = None;
+        // A delayed message is retained once it is due, but can only be refused now.
+        if let Some(target) = route.retain_at.take_if(|_| self.queues.is_holding_queue(queues)) {
+            let added = self.routing.retained_growth(&target, record);
+            let has_room = self.routing.has_room_to_retain(self.turn, vhost, added, None);
+            if !has_room && arrival != Arrival::Promised {
+                return route.refused(PublishRefusal::Full);
+            }
         }
         route
     }

@@ -67,6 +67,8 @@ impl Stats {
                 self.warnings.push(Warning::QueueExpired { vhost, queue, messages: count });
             }
             DiscardReason::QueueExpired
+        } else if queue.rare().is_some_and(|rare| rare.is_evicted) {
+            DiscardReason::SessionEvicted
         } else if queue.was_released() {
             DiscardReason::SessionEnded
         } else {

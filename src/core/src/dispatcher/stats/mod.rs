@@ -145,15 +145,14 @@ pub enum Warning {
         /// The messages that were deleted with it.
         messages: u64,
     },
-    /// A dead letter or delayed message asks its exchange to retain it, and was not retained: the
-    /// virtual host has reached its limit.
-    NotRetained {
-        /// The exchange's virtual host.
-        vhost: Arc<str>,
-        /// Its name.
-        exchange: Arc<str>,
-        /// Messages of all exchanges that were not retained since the term began.
-        total: u64,
+    /// An MQTT session was ended, because its backlog was about to set off the disk alarm.
+    SessionEvicted {
+        /// Its client, who has no name if the queue is a shared subscription that no session holds.
+        client: ClientName,
+        /// The queue with that backlog.
+        queue: Arc<str>,
+        /// The messages that were deleted with it.
+        messages: u64,
     },
 }
 

@@ -14,7 +14,7 @@ pub(super) fn is_of_service(def: &QueueDef) -> bool {
 }
 
 impl Queue {
-    pub(super) fn full_name(&self) -> (Arc<str>, Arc<str>) {
+    pub(crate) fn full_name(&self) -> (Arc<str>, Arc<str>) {
         (Arc::clone(&self.vhost), Arc::clone(&self.def.name))
     }
 }

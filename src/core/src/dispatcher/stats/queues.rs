@@ -22,6 +22,12 @@ use crate::dispatcher::turn::Turn;
 /// longer than that, and only if nobody takes it any more.
 const LISTED_MORE: usize = 10_000;
 
+/// About how many bytes a stored message takes beside its body.
+const OVERHEAD_BYTES: u64 = 64;
+
+/// The backlogs of sessions are ranked in steps of this size, so that few messages change a rank.
+const RANK_BYTES: u64 = 16 << 10;
+
 /// What happened to the messages of one queue since the term began; none ever goes down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounters {
@@ -118,6 +124,8 @@ struct Amounts {
     transient_bytes: u64,
     /// The memory of a subscriber's backlog, if low memory may shrink it.
     subscriber_bytes: u64,
+    /// About how much disk space its backlog takes, if it is an MQTT queue.
+    session_bytes: u64,
 }
 
 /// What a queue keeps for its statistics, from its first message or consumer on.
@@ -139,6 +147,10 @@ pub(crate) struct StatsTracker {
     is_of_subscriber: bool,
     /// Since when its subscriber has not caught up, in monotonic time.
     behind_since: Option<Time>,
+    /// See [`Queue::read_at`].
+    read_at: Option<Time>,
+    /// Its acknowledgements then.
+    noted_acks: u64,
 }
 
 /// Totals, and the list of changes.
@@ -157,6 +169,9 @@ pub(super) struct Totals {
     /// The queues with [`Amounts::subscriber_bytes`], by size, and their sum.
     subscriber_backlogs: BTreeSet<(u64, QueueId)>,
     subscriber_bytes: u64,
+    /// The queues with [`Amounts::session_bytes`], by rank, and their sum.
+    session_backlogs: BTreeSet<(u64, QueueId)>,
+    session_bytes: u64,
     /// The number of the latest watch; 0 before the first.
     watch: u32,
     /// Queues that have changed since the observer took them; `None` while nobody observes.
@@ -172,6 +187,12 @@ impl Totals {
             self.subscriber_backlogs
                 .extend((new.subscriber_bytes > 0).then_some((new.subscriber_bytes, id)));
         }
+        let [old_rank, new_rank] = [old, new].map(|it| it.session_bytes.div_ceil(RANK_BYTES));
+        if old_rank != new_rank {
+            self.session_backlogs.remove(&(old_rank, id));
+            self.session_backlogs.extend((new_rank > 0).then_some((new_rank, id)));
+        }
+        self.session_bytes = self.session_bytes - old.session_bytes + new.session_bytes;
         self.ready = self.ready - old.ready + new.ready;
         self.ready_bytes = self.ready_bytes - old.ready_bytes + new.ready_bytes;
         self.unacked = self.unacked - old.unacked + new.unacked;
@@ -219,6 +240,7 @@ impl Queue {
             is_stream: ready > 0 && self.stream().is_some(),
             transient_bytes: 0,
             subscriber_bytes: 0,
+            session_bytes: 0,
         }
     }
 
@@ -230,6 +252,38 @@ impl Queue {
             + self.pending
             + scheduled
             + leaving.map(|(_, len, _)| len).sum::<u64>()
+    }
+
+    /// About how much disk space its backlog takes, if it is an MQTT queue.
+    pub(crate) fn session_bytes(&self) -> u64 {
+        self.stats.as_ref().map_or(0, |stats| stats.share.session_bytes)
+    }
+
+    /// When a subscriber last showed that it works through the backlog of an MQTT queue, in monotonic
+    /// time.
+    pub(crate) fn read_at(&self) -> Option<Time> {
+        self.stats.as_ref()?.read_at
+    }
+
+    /// Notes whether the backlog of a subscriber is being read, and returns its size on the disk.
+    fn note_backlog(&mut self, now: &Amounts, at: Time) -> u64 {
+        if !self.is_durable() {
+            return 0;
+        }
+        let in_memory = self.volatile().unpaged_bytes();
+        // The messages of a suspended subscription pile up, however many others are acknowledged.
+        let is_declining = now.consumers == 1 && self.ready.is_chosen_from();
+        let stats = self.stats_mut();
+        let acks = std::mem::replace(&mut stats.noted_acks, stats.counters.acknowledged);
+        let has_acknowledged = acks != stats.noted_acks && !is_declining;
+        let is_new = stats.share.ready == 0;
+        // After a change of leader, nobody has had the time to reconnect.
+        let is_recovered = is_new && stats.counters.published == 0;
+        let has_begun = now.consumers > 0 && (is_new || stats.share.consumers == 0);
+        if has_acknowledged || is_recovered || has_begun {
+            stats.read_at = Some(at);
+        }
+        (now.ready_bytes + now.ready * OVERHEAD_BYTES).saturating_sub(in_memory)
     }
 
     /// For how long its subscriber has had a backlog.
@@ -323,6 +377,9 @@ impl Stats {
         if queue.stats.is_none() && now == Amounts::default() {
             return;
         }
+        if now.ready > 0 && queue.stats_mut().is_of_subscriber {
+            now.session_bytes = queue.note_backlog(&now, turn.clock.monotonic);
+        }
         let stats = queue.stats_mut();
         // Deliveries in flight count only if they are large.
         if stats.is_of_subscriber && (now.ready > 0 || bytes > turn.options.shares.backlog_bytes())
@@ -408,6 +465,16 @@ impl Stats {
     /// The memory of all backlogs that low memory may shrink, and each of them by size.
     pub(crate) fn subscriber_backlogs(&self) -> (u64, &BTreeSet<(u64, QueueId)>) {
         (self.totals.subscriber_bytes, &self.totals.subscriber_backlogs)
+    }
+
+    /// The estimated disk space of all backlogs of MQTT queues, and those queues, the largest first.
+    pub(crate) fn session_backlogs(&self) -> (u64, impl Iterator<Item = QueueId>) {
+        (self.totals.session_bytes, self.totals.session_backlogs.iter().rev().map(|(_, id)| *id))
+    }
+
+    /// The estimated size of the backlogs of all queues and streams.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.totals.ready_bytes + self.totals.ready * OVERHEAD_BYTES
     }
 
     /// See [`crate::Dispatcher::consumer_count`].

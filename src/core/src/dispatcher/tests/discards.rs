@@ -110,7 +110,7 @@ fn retention_is_counted() {
 }
 
 #[test]
-fn retained_messages_count_when_they_expire_or_do_not_fit() {
+fn retained_messages_count_when_they_expire_or_are_refused() {
     let mut rig = rig_with(queue("q"));
     rig.declare_exchange("anna", exchange("news", ExchangeKind::Topic));
     rig.bind("anna", "news", "q", "q");
@@ -118,7 +118,7 @@ fn retained_messages_count_when_they_expire_or_do_not_fit() {
     let brief = durable("unbound", "brief").ttl_ms(5);
     rig.publish("anna", [large, brief].map(|message| message.through("news").retained()));
     pass_ms(&mut rig, 5);
-    assert_eq!(rig.discarded(), [("expired", 1), ("retained_limit", 1)]);
+    assert_eq!(rig.discarded(), [("expired", 1), ("refused", 1)]);
 }
 
 /// A full queue whose two messages wait for the queue "dead".

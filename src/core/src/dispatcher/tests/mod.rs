@@ -18,6 +18,7 @@ mod delayed;
 mod deletions;
 mod departures;
 mod discards;
+mod eviction;
 mod fan_out;
 mod federation;
 mod filters;

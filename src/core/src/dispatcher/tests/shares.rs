@@ -87,7 +87,7 @@ fn a_clean_session_loses_its_queue_instead_of_single_messages() {
         let exists = queues.each_ref().map(|name| rig.find_status(name).is_some());
         assert_eq!(exists, [0, 1, 2, 3].map(|at| at >= deleted), "{level:?}");
     }
-    assert_eq!(rig.discarded(), [("queue_deleted", 336)]);
+    assert_eq!(rig.discarded(), [("session_evicted", 336)]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::Turn;
 
 /// Reports of free space are late, but the fastest publishers write less than this meanwhile.
-const MARGIN_BYTES_MAX: u64 = 4 << 30;
+pub(crate) const MARGIN_BYTES_MAX: u64 = 4 << 30;
 
 /// Smaller backlogs are never the cause, however little else is stored.
 const CAUSE_BYTES_MIN: u64 = 1 << 20;
@@ -22,10 +22,14 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    fn is_short(&self, held_bytes: u64) -> bool {
-        let filled_bytes = self.load_bytes.saturating_add(self.unpaged_bytes);
-        held_bytes >= filled_bytes / CAUSE_PARTS
-            && self.bytes.is_some_and(|bytes| bytes < margin_for(held_bytes))
+    fn filled_bytes(&self) -> u64 {
+        self.load_bytes.saturating_add(self.unpaged_bytes)
+    }
+
+    fn is_short(&self, held_bytes: u64, freed_bytes: u64) -> bool {
+        let filled_bytes = self.filled_bytes().saturating_sub(freed_bytes);
+        let is_near = |bytes: u64| bytes.saturating_add(freed_bytes) < margin_for(held_bytes);
+        held_bytes >= filled_bytes / CAUSE_PARTS && self.bytes.is_some_and(is_near)
     }
 }
 
@@ -55,7 +59,17 @@ impl Turn {
     /// Whether backlogs that nobody reads, of `held_bytes` together, are about to set off the disk
     /// alarm or have done so. Never for less than 1 MiB, or an eighth of what fills the disk.
     pub(crate) fn is_short_of_disk(&self, held_bytes: u64) -> bool {
-        self.headroom.is_short(held_bytes)
+        self.is_short_of_disk_after(held_bytes, 0)
+    }
+
+    /// The same once the disk has reclaimed `freed_bytes` of deleted messages.
+    pub(crate) fn is_short_of_disk_after(&self, held_bytes: u64, freed_bytes: u64) -> bool {
+        self.headroom.is_short(held_bytes, freed_bytes)
+    }
+
+    /// About how many bytes all stored messages take, with those that exceed the alarm's limit.
+    pub(crate) fn filled_bytes(&self) -> u64 {
+        self.headroom.filled_bytes()
     }
 }
 
@@ -65,14 +79,14 @@ mod tests {
 
     fn is_short(headroom_mib: u64, load_mib: u64, held_mib: u64) -> bool {
         let (bytes, load_bytes) = (Some(headroom_mib << 20), load_mib << 20);
-        Headroom { bytes, load_bytes, unpaged_bytes: 0 }.is_short(held_mib << 20)
+        Headroom { bytes, load_bytes, unpaged_bytes: 0 }.is_short(held_mib << 20, 0)
     }
 
     #[test]
     fn the_margin_is_half_of_the_backlogs_up_to_a_limit() {
         assert!(!is_short(50, 100, 100) && is_short(49, 100, 100));
         assert!(!is_short(4096, 90_000, 90_000) && is_short(4095, 90_000, 90_000));
-        assert!(!Headroom::default().is_short(u64::MAX), "the headroom is unknown");
+        assert!(!Headroom::default().is_short(u64::MAX, 0), "the headroom is unknown");
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::{HandoverOptions, Ledger, MessageRun};
 pub(crate) use self::facts::Runs;
 pub use self::formats::KeptInput;
 pub(crate) use self::formats::check_nesting;
-pub(crate) use self::headroom::margin_for;
+pub(crate) use self::headroom::{MARGIN_BYTES_MAX, margin_for};
 pub use self::move_budget::SPACE_REPORT_DELAY;
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 pub(crate) use self::shares::Holder;

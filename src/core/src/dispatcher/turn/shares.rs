@@ -23,12 +23,22 @@ pub struct ShareOptions {
     pub offline_messages_max: u64,
     /// The total size of their bodies.
     pub offline_bytes_max: u64,
+    /// The length limit that new MQTT queues get. The upgrade lets older ones keep an equal limit.
+    pub queue_messages_max: u64,
+    /// The same for the total size of their bodies.
+    pub queue_bytes_max: u64,
 }
 
 impl Default for ShareOptions {
     fn default() -> ShareOptions {
         let none = u64::MAX;
-        ShareOptions { memory_bytes: none, offline_messages_max: none, offline_bytes_max: none }
+        ShareOptions {
+            memory_bytes: none,
+            offline_messages_max: none,
+            offline_bytes_max: none,
+            queue_messages_max: none,
+            queue_bytes_max: none,
+        }
     }
 }
 

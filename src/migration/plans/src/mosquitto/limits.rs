@@ -17,8 +17,8 @@ fn or_unlimited(number: i64) -> i64 {
     if number > 0 { number } else { i64::MAX }
 }
 
-/// The limits of a connected client's queue, whose ranges begin at the default, and those of an
-/// offline client's. A connected client's queue also holds bursts, which Mosquitto does not count.
+/// The limits of a connected client's queue, and those of an offline client's. The former are never
+/// low, because that queue also holds bursts, which Mosquitto does not count.
 const QUEUE_LIMITS: [(&str, Limit, Limit); 2] = [
     (
         "max_queued_messages",

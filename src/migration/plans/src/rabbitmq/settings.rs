@@ -110,9 +110,6 @@ fn defaults(source: &Source, plan: &mut Plan) {
         plan.note(Outcome::Changed, source.origin.clone(), "STOMP's user-id header", detail);
     }
     if is_enabled(source, "mqtt") {
-        // RabbitMQ does not limit the queue of a session.
-        plan.set("mqtt.queue_messages_max", 1_000_000_000);
-        plan.set("mqtt.queue_bytes_max", "1 TiB");
         plan.set("mqtt.queue_qos0_messages", true);
         plan.set("mqtt.inflight_max", 10);
         let detail = "collect no messages while their client is offline; use QoS 1 for that";
