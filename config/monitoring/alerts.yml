@@ -457,11 +457,17 @@ groups:
         annotations:
           summary: "Dead-letter queues that hold messages: {{ $value }}"
           description: *details
+      - alert: IsthmusMessagesLost
+        expr: isthmus_findings{kind="messages_lost", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Messages were lost; review and acknowledge that with isthmus losses"
+          description: *details
       - alert: IsthmusDeadLettersDiscarded
         expr: isthmus_findings{kind="dead_letters_discarded", severity!="note"} > 0
         labels: *by_severity
         annotations:
-          summary: "Dead letters reach no queue; the log names their source queue"
+          summary: "Queues whose dead letters are discarded: {{ $value }}"
           description: *details
       - alert: IsthmusMessagesUnroutable
         expr: isthmus_findings{kind="unroutable", severity!="note"} > 0

@@ -20,7 +20,10 @@ use isthmus_core::{
     Settings, Watch,
 };
 use isthmus_model::block::BlockTarget;
-use isthmus_model::{Batch, BindingFilters, CommandError, Encodings, SessionId, Time};
+use isthmus_model::loss::{Loss, LossId};
+use isthmus_model::{
+    Batch, BindingFilters, Command, CommandError, Encodings, ManageOp, SessionId, Time,
+};
 use isthmus_storage::encryption::KeyId;
 use isthmus_storage::threads::{Receiver, Threads};
 use isthmus_storage::{
@@ -654,6 +657,25 @@ impl Broker {
     pub fn announce(&self, batch: Batch) {
         let announce = move |engine: &mut Engine| engine.announce(&batch);
         self.0.driver.submit(Input::Inspect(Box::new(announce)));
+    }
+
+    /// Adds a loss to the [record](crate::losses). Unless it was requested, it is committed no later
+    /// than what the caller stores next. Does nothing unless this node is the leader.
+    pub fn record_loss(&self, loss: Loss) {
+        let record = move |engine: &mut Engine| engine.record_loss(loss);
+        self.0.driver.submit(Input::Inspect(Box::new(record)));
+    }
+
+    /// Acknowledges what these rows of the record had counted when they had these IDs.
+    ///
+    /// # Errors
+    /// If this node does not lead.
+    pub async fn acknowledge_losses(&self, ids: Vec<LossId>) -> Result<(), CommandError> {
+        if !ids.is_empty() {
+            let op = ManageOp::AcknowledgeLosses(ids);
+            self.operator().await?.ask(|token| Command::Manage { token, op }).await?;
+        }
+        Ok(())
     }
 
     /// Reads the statistics of the JMS destinations in a virtual host.

@@ -35,6 +35,7 @@ use isthmus_core::paging::PageKey;
 use isthmus_core::{
     Dispatcher, DispatcherOptions, Formats, FormatsHeard, KeptInput, Ledger, LogPosition, codec,
 };
+use isthmus_model::loss::Loss;
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
 use isthmus_upgrade::{Notice, Upgrade, adapt_to_format};
@@ -628,6 +629,13 @@ impl Engine {
         self.serving_mut().map(|leading| &mut leading.dispatcher)
     }
 
+    /// Also during an outage, after which the term may continue.
+    pub(crate) fn record_loss(&mut self, loss: Loss) {
+        if let Role::Leading(leading) = &mut self.role {
+            leading.dispatcher.record_loss(loss);
+        }
+    }
+
     /// Writes what lets the log go over to a later format, if this node leads. `members` decides who
     /// must read it.
     pub(crate) fn agree_on_format(&mut self, members: impl FnOnce(KeptInput) -> FormatsHeard) {
@@ -646,6 +654,7 @@ impl Engine {
 
     /// Proposes the last entries. Returns the log of a single node, for the caller to shut down.
     pub(crate) fn stop(&mut self) -> Option<SingleNode<Proposal>> {
+        self.dispatcher_mut().into_iter().for_each(Dispatcher::flush_losses);
         if !matches!(&self.role, Role::Leading(it) if matches!(it.log, LogAccess::Single(_))) {
             self.log_watermarks();
             self.propose(usize::MAX);

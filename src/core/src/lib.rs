@@ -30,6 +30,7 @@ pub mod filtering;
 pub mod groups;
 pub mod leases;
 mod ledger;
+pub mod losses;
 pub mod paging;
 #[cfg(debug_assertions)]
 pub mod planted;

@@ -286,6 +286,8 @@ pub enum ManageOp {
         /// Its value; `None` removes it, whether it is there or not.
         value: Option<Arc<Table>>,
     },
+    /// Acknowledge rows of the record of losses, as far as they had counted under these IDs.
+    AcknowledgeLosses(Vec<crate::loss::LossId>),
     /// Create a virtual host; it may exist.
     DeclareVhost {
         /// Its name.

@@ -3,7 +3,7 @@
 use crate::DeathReason;
 
 /// Why a message was neither delivered nor dead-lettered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiscardReason {
     /// Its time to live ran out.
     Expired,
@@ -98,6 +98,11 @@ impl DiscardReason {
     /// Its value in metrics.
     pub fn label(self) -> &'static str {
         LABELS[self as usize].1
+    }
+
+    /// Every reason.
+    pub fn all() -> impl Iterator<Item = DiscardReason> {
+        LABELS.into_iter().map(|(reason, _)| reason)
     }
 }
 

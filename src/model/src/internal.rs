@@ -11,6 +11,13 @@ pub const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
 /// The suffix of the one for its QoS 1 and 2 subscriptions with No Local.
 pub const MQTT_NO_LOCAL_SUFFIX: &str = "qos1.nolocal";
 
+/// The ID of the MQTT client whose subscriptions the queue `name` holds.
+pub fn mqtt_client_of(name: &str) -> Option<&str> {
+    let rest = name.strip_prefix(MQTT_SESSION_PREFIX)?;
+    let rest = rest.strip_suffix(".nolocal").unwrap_or(rest);
+    rest.strip_suffix("qos0").or_else(|| rest.strip_suffix("qos1"))
+}
+
 /// The prefix of the queues of shared MQTT subscriptions.
 pub const MQTT_SHARED_PREFIX: &str = "mqtt-shared-";
 

@@ -27,6 +27,7 @@ pub mod jms;
 pub mod jobs;
 pub mod json;
 mod leased;
+pub mod loss;
 mod marks;
 mod message;
 pub mod mqtt;

@@ -15,7 +15,7 @@ use crate::{Action, Conversion, Flag, Notice};
 const KIND: &str = "delivery stream";
 
 /// The field of a setting that has its JSON.
-const JSON: &str = "json";
+pub(crate) const JSON: &str = "json";
 
 /// Members of a destination.
 const MAPPING: &str = "PostgreSqlMapping";

@@ -9,6 +9,7 @@ mod conversion;
 mod delivery_streams;
 mod document;
 mod flags;
+mod losses;
 mod mqtt_queues;
 mod notice;
 mod policies;

@@ -8,7 +8,7 @@ use isthmus_model::{
 };
 
 use crate::conversion::Origin;
-use crate::{Conversion, Flag, Notice, bridges};
+use crate::{Conversion, Flag, Notice, bridges, losses};
 
 /// The setting with which releases 0.3 to 0.5 remember to enable the flags of a new cluster.
 const NEW_DATA: &str = "data.new";
@@ -48,6 +48,7 @@ impl Upgrade {
             conversion.convert_mqtt_queues(shares);
             upgrade.facts = conversion.attribute_facts(ledger);
             conversion.changes().for_each(|(key, value)| upgrade.set(key, Some(Arc::clone(value))));
+            upgrade.facts.extend(losses::convert(ledger));
             upgrade.notices = conversion.notices().to_vec();
         }
         if keeps_format_6 {

@@ -356,9 +356,9 @@ def test_a_message_that_comes_back_is_reported(far: Client, name: str, tmp_path)
         [got] = far.take(name, 1)
         assert "last_return_seconds" not in site.wait("first", forwarded=1)
         site.publish(name, [got.body], "amq.topic", headers=got.headers)
-        assert until(loops) == ["Bridge first has dropped messages that came back"]
+        assert until(loops) == ["Bridge first has parked messages that came back"]
         site.restart()
-        assert until(loops) == ["Bridge first has dropped messages that came back"]
+        assert until(loops) == ["Bridge first has parked messages that came back"]
 
 
 def test_a_pair_on_two_brokers_ends_its_echo(near: Site, far: Site, name: str) -> None:

@@ -143,6 +143,8 @@ def test_the_finding_of_a_gap_survives_a_crash(name, tmp_path):
         site.kill()
         site.start()
         until(overtaken, lambda names: names == set(sources))
+        lost = {it["name"]: (it["reason"], it["messages"]) for it in site.api("GET", "losses")}
+        assert lost == dict.fromkeys(sources, ("overtaken", 1))
 
 
 def test_a_stream_that_overtakes_a_waiting_bridge_counts_a_gap(near, name):

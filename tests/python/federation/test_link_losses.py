@@ -255,11 +255,13 @@ def test_a_queue_that_stays_full_does_not_stall_other_subscribers(mesh, exchange
         east.publish("k", numbers(9), exchange)
         assert west.bodies("inbox", 9) == numbers(9)
     until(lambda: west.links(exchange=exchange, state="running", diverted=21, discarded=7))
-    assert until(lambda: findings(west, "federation_diverting"))[0]["severity"] == "urgent"
+    until(lambda: any(it["severity"] == "urgent" for it in findings(west, "federation_diverting")))
     metrics = west.api("GET", "/metrics/detailed?family=federation_link_metrics").splitlines()
     assert any(line.startswith("isthmus_federation_link_diverted_total") and line.endswith(" 21") for line in metrics)
     west.kill()
     west.start()
+    lost = [(it["name"], it["reason"], it["messages"]) for it in west.api("GET", "losses")]
+    assert lost == [("temporary", "link_queue_full", 7)]
     assert west.bodies("spilling", 2) + west.bodies("spill", 7) == numbers(9)
     kept = west.take(FALLBACK, 7)
     assert west.bodies("full", 2) + [got.body for got in kept] == numbers(9)

@@ -73,6 +73,12 @@ def test_a_device_that_stops_reading_blocks_nobody(
         names(broker, "slow_subscriber", "Client camera")
         if not lasts_s:
             eventually(lambda: len(api(broker, "GET", "mqtt/clients")[1]) == 2, 60)
+        broker.kill()
+        broker.start()
+        [loss] = api(broker, "GET", "losses")[1]
+        reason = "memory_low" if lasts_s else "session_evicted"
+        assert (loss["kind"], loss["name"], loss["reason"]) == ("mqtt_client", "camera", reason)
+        assert loss["messages"] > 100 and "were lost" in findings(broker, "messages_lost")
 
 
 @pytest.mark.heavy

@@ -158,6 +158,10 @@ def test_a_paused_query_reports_what_retention_removes(sql: Client, name: str) -
     eventually(lambda: title in str(sql.api("GET", "findings")), WAIT_S)
     sql.resume(name)
     sql.wait(name, lambda query: (query["overtaken"], query["counts"]["missed"]) == (0, 3))
+    [loss] = [it for it in sql.api("GET", "losses") if it["name"] == name]
+    assert (loss["kind"], loss["reason"], loss["messages"]) == ("query", "overtaken", 3)
+    sql.api("POST", "losses", {"ids": [loss["id"]]})
+    assert title not in str(sql.api("GET", "findings"))
 
 
 def test_a_query_reads_a_delivery_stream(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ use isthmus_model::stream::Start;
 use serde_json::{Value, json};
 
 use super::error_records::{self, ACTION};
-use super::{losses, pause, replay};
+use super::{missing, pause, replay};
 use crate::common::managed::{
     Managed, REGION, command_error, member, tags_to_remove, tags_to_set, to_base64,
 };
@@ -104,7 +104,7 @@ impl FirehoseOperations for Managed {
 
     fn acknowledge_losses(&self) -> Pending<'_, ()> {
         Box::pin(async move {
-            losses::acknowledge(&self.call(ACTION), &self.name).await.map_err(command_error)
+            missing::acknowledge(&self.call(ACTION), &self.name).await.map_err(command_error)
         })
     }
 

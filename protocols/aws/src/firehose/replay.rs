@@ -1,6 +1,7 @@
 //! Requests to deliver the source again from a time. The worker starts them.
 
 use isthmus_api::firehose::ReplayStarted;
+use isthmus_broker::losses::Row;
 use isthmus_model::CommandError;
 use isthmus_model::stream::{Start, offset_of};
 
@@ -8,6 +9,7 @@ use super::access::no_source;
 use super::changes::Change;
 use super::definition::to_table;
 use super::delivery::{Progress, look};
+use super::missing::Missing;
 use super::{error_records, service_client};
 use crate::common::call::Call;
 use crate::common::error::Error;
@@ -42,9 +44,11 @@ pub(super) async fn request(
     let stream = change.current(&stream)?;
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let mut progress = progress.ok_or(CommandError::NotLeader)?;
-    progress.rewind.notes.losses.clear_since(oldest_ms);
+    let missing = Missing::of(shared, &stream.key);
     offsets.into_iter().for_each(|(id, offset)| progress.rewind.request_replay(id, offset));
     change.write(Progress::key(&stream.key), Some(to_table(&progress))).await?;
     stream.activity.wake.notify_one();
+    let is_covered = |row: &Row| row.loss.replay_from_ms.is_some_and(|ms| oldest_ms <= ms);
+    missing.clear(shared, is_covered).await?;
     Ok(started)
 }

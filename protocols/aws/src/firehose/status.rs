@@ -7,12 +7,14 @@ use isthmus_api::firehose::{
 };
 use isthmus_broker::{Client, RestorePause};
 use isthmus_firehose::Step;
+use isthmus_model::loss::LossReason;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::catalog::DeliveryStream;
 use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Backlog, Watched};
+use super::missing::Missing;
 use super::pause;
 use crate::common::shared::Shared;
 
@@ -68,7 +70,8 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             error_prefix_failure,
         } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
-        let losses = stream.rewind(shared).notes.losses;
+        let (rollback, missing) =
+            (stream.rewind(shared).notes.rollback, Missing::of(shared, &stream.key));
         let pause_reason = stream.destination.pause_reason().map(str::to_owned);
         let retention_ms = backlog.retention_ms.filter(|_| !pause::is_held(shared, &stream));
         let buffering = stream.destination.buffering();
@@ -90,7 +93,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             oldest_seconds: backlog.oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms) / 1000),
             retention_seconds: retention_ms.map(|ms| ms / 1000),
             counts,
-            expired_records: losses.overtaken + backlog.overtaken,
+            expired_records: missing.count(LossReason::Overtaken) + backlog.overtaken,
             waiting_for: step.map(|step| step.description().to_owned()),
             error_queue: ErrorQueueStatus {
                 records: errors.records(),
@@ -102,14 +105,9 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             },
             database: (stream.destination.kind() == "postgresql").then(|| DatabaseStatus {
                 upserts: stream.destination.upserts(),
-                last_rollback_at: losses.last_rollback_ms,
-                reloaded_records: losses.reloaded,
-                missing_records: losses.expired + losses.redriven,
-                lost_replay_from: losses.lost_replay_ms,
-                lost_redrive_from: losses.lost_redrive_ms,
-                positions_missing_at: losses.positions_missing_ms,
-                positions_outdated_at: losses.positions_outdated_ms,
-                table_replaced_at: losses.table_replaced_ms,
+                last_rollback_at: rollback.at_ms,
+                reloaded_records: rollback.reloaded,
+                ..missing.database_status()
             }),
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,

@@ -44,7 +44,7 @@ pub(super) struct Catalog {
     settings: Settings,
     pub(super) topics: BTreeMap<SettingKey, Arc<Topic>>,
     pub(super) subscriptions: BTreeMap<SettingKey, Arc<Subscription>>,
-    /// Deleted subscriptions whose outbox is being drained, or whose drops are still reported.
+    /// Deleted subscriptions whose outbox is being drained.
     pub(super) ended: BTreeMap<SettingKey, (Arc<Topic>, Arc<Subscription>)>,
     index: Index,
     /// By topic.

@@ -32,7 +32,7 @@ use super::notification::{Addressing, Notification};
 use super::replay::is_running as is_replaying;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
-use super::{drops, links, routing, service_client};
+use super::{dropped, links, routing, service_client};
 use crate::common::error::Error;
 use crate::common::head::{Field, uuid, write_field};
 use crate::common::message::{Draft, Message, message_id};
@@ -476,10 +476,6 @@ impl Courier {
         let mut status = self.subscription.status.lock();
         status.delivered += notifications;
         status.last_error = None;
-        if status.drops.note_delivery() {
-            drop(status);
-            drops::save_later(&self.shared, &self.subscription.key);
-        }
     }
 
     fn retries(&self) -> RetryPolicy {
@@ -514,7 +510,7 @@ impl Courier {
         self.shared.counts.discard(kind, 1);
         add(&self.topic.counts.dropped, 1);
         self.shared.sns().note_counted(&self.topic);
-        drops::count(&self.shared, &self.subscription, &reason);
+        dropped::record(&self.shared, &self.subscription, &reason);
         self.report(reason, "dropped the message");
         LeaseEnd::Delete
     }

@@ -1,7 +1,7 @@
 //! Records of deleted subscriptions whose outbox may still hold accepted messages.
 //!
 //! A record is stored before its subscription is deleted, and removed after the outbox. So any leader can
-//! deliver, dead-letter or count what is left, and report the drops.
+//! deliver, dead-letter or count what is left.
 //! Releases that do not know the record ignore it.
 
 use isthmus_model::{SettingKey, SettingKind, Table, Value};

@@ -8,7 +8,8 @@
 //! - **Routing**: on the leader, the `reconciler` gives each subscription one binding, with its
 //!   `filter`. The binding leads straight to the subscribed queue where that is possible, and
 //!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
-//!   An outbox outlives a subscription that has `ended` until it is empty. Its `drops` are stored.
+//!   An outbox outlives a subscription that has `ended` until it is empty.
+//!   What a subscription has `dropped` is in the record of losses.
 //! - A FIFO topic can have an `archive`, from which a subscription gets a `replay`.
 //! - **Receiving**: each copy has a `mark`, by which the `reader` makes a `notification` of it.
 //! - **SMS and mobile push** are in `mobile`.
@@ -20,7 +21,7 @@ mod catalog;
 mod changes;
 mod definitions;
 mod delivery;
-mod drops;
+mod dropped;
 mod ended;
 mod fifo;
 mod filter;
@@ -46,7 +47,6 @@ mod subscription;
 mod topic;
 mod wording;
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
@@ -109,8 +109,6 @@ pub(crate) struct Sns {
     pub(crate) base_url: OnceLock<String>,
     catalog: Mutex<Catalog>,
     changed_topics: metrics::ChangedTopics,
-    /// The subscriptions whose record in [`drops`] may be out of date.
-    unsaved_drops: Mutex<BTreeSet<SettingKey>>,
     /// Held from reading a setting until its new value is committed.
     changing: Arc<tokio::sync::Mutex<()>>,
     reconciler: reconciler::Handle,
@@ -133,7 +131,6 @@ impl Sns {
             base_url: OnceLock::new(),
             catalog: Mutex::new(Catalog::new(broker.settings())),
             changed_topics: Mutex::default(),
-            unsaved_drops: Mutex::default(),
             changing: Arc::default(),
             reconciler: reconciler::Handle::default(),
             signing: signing::Signing::default(),

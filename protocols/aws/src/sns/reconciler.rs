@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join, join_all, join3};
+use futures_util::future::{BoxFuture, join, join_all};
 use isthmus_broker::{Client, Environment, LeaderService, Settings};
 use isthmus_model::{CommandError, SettingKey, SettingKind};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -30,7 +30,7 @@ use tokio::time::MissedTickBehavior;
 use self::jobs::{Cause, Jobs, Work};
 use self::wiring::{Wirer, Wiring};
 use super::catalog::Selection;
-use super::{drops, service_client};
+use super::service_client;
 use crate::common::error::Error;
 use crate::common::queue::settings::is_fifo;
 use crate::common::shared::Shared;
@@ -111,7 +111,7 @@ impl LeaderService for Reconciler {
                 })
                 .spawn(),
             );
-            let ((), (), ()) = join3(reconcile, expiry::run(shared), drops::run(shared)).await;
+            let ((), ()) = join(reconcile, expiry::run(shared)).await;
         })
     }
 

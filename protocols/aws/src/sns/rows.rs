@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use isthmus_api::field;
 use isthmus_api::sns::{TopicSubscription, TopicSummary};
+use isthmus_broker::Settings;
 use isthmus_model::SettingKey;
 
 use super::actor::{Actor, Need, stored_subscriber};
@@ -84,6 +85,8 @@ pub(super) struct SubscriptionRow {
     /// The endpoint without a password or phone number that the user may not see. Filters must use
     /// it too, or they would reveal the secret.
     masked: Option<String>,
+    /// For its rows in the record of losses.
+    settings: Settings,
 }
 
 impl SubscriptionRow {
@@ -92,7 +95,12 @@ impl SubscriptionRow {
             Cow::Borrowed(_) => None,
             Cow::Owned(masked) => Some(masked),
         };
-        SubscriptionRow { subscription, masked }
+        let settings = actor.shared.broker.settings().borrow().clone();
+        SubscriptionRow { subscription, masked, settings }
+    }
+
+    fn recorded_drops(&self) -> u64 {
+        super::dropped::recorded(&self.settings, &self.subscription)
     }
 
     pub(super) fn endpoint(&self) -> &str {
@@ -148,7 +156,7 @@ impl Item for SubscriptionRow {
             DELIVERED => Some(status.delivered),
             FAILED_ATTEMPTS => Some(status.failed_attempts),
             DEAD_LETTERED => Some(status.dead_lettered),
-            DROPPED => Some(status.drops.total),
+            DROPPED => Some(status.dropped.max(self.recorded_drops())),
             _ => None,
         }
     }
@@ -179,7 +187,7 @@ impl Item for SubscriptionRow {
             delivered: status.delivered,
             failed_attempts: status.failed_attempts,
             dead_lettered: status.dead_lettered,
-            dropped: status.drops.total,
+            dropped: status.dropped.max(self.recorded_drops()),
             blocked: status.blocked.clone(),
             last_error: status.last_error.clone(),
             problem: status.problem().map(str::to_owned),

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use super::attributes::{self, Attributes, flag};
 use super::delivery::kept::Kept;
-use super::drops::Drops;
 use super::replay::{self, Period};
 use super::topic::Topic;
 use super::{QUEUE_PREFIX, invalid, new_id};
@@ -145,8 +144,8 @@ pub(super) struct Status {
     pub(super) delivered: u64,
     pub(super) failed_attempts: u64,
     pub(super) dead_lettered: u64,
-    /// Includes those of earlier leaders.
-    pub(super) drops: Drops,
+    /// The record of losses also has those of earlier leaders, but may lag or have no row for them.
+    pub(super) dropped: u64,
     /// Why the last attempt failed, until one succeeds.
     pub(super) last_error: Option<String>,
     /// Why no attempt can succeed at present.

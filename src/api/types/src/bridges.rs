@@ -117,10 +117,10 @@ pub struct BridgeStatus {
     /// Messages per second.
     pub rate: u64,
     pub last_progress_seconds: f64,
-    /// The time since its last gap, also across restarts and failovers.
+    /// The time since its last gap, until that loss is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap_seconds: Option<f64>,
-    /// The same for dropping a message that it had already forwarded; accurate to a minute.
+    /// The time since it dropped a message that it had already forwarded, for at least a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_return_seconds: Option<f64>,
     /// Messages until the bridge deletes itself.

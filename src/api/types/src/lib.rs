@@ -34,6 +34,7 @@ pub mod json_size;
 pub mod kinesis;
 pub mod lenient;
 pub mod login;
+pub mod losses;
 pub mod message_search;
 pub mod messages;
 pub mod migrations;

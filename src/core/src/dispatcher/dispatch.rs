@@ -53,6 +53,7 @@ impl Dispatcher {
         self.limit_parking(ledger);
         self.routing.recalls.forget_finished(&self.turn);
         self.report_advisories();
+        self.stats.losses.write_due(&mut self.turn);
         self.queues.trim_pages();
         self.consumers.reads.trim(self.turn.options.page_bytes_max);
     }
@@ -196,6 +197,7 @@ impl Dispatcher {
         };
         next.min(monotonic)
             .min(self.takes.next_end())
+            .min(self.stats.losses.next_due())
             .min(self.stats.advisories.next_due().max(self.turn.clock.monotonic))
     }
 

@@ -145,7 +145,7 @@ impl Dispatcher {
             turn: Turn::new(options, ledger, clock),
             queues: Queues::new(options.page_bytes_max),
             sessions: Sessions::default(),
-            stats: Stats::default(),
+            stats: Stats::recover(ledger),
             catalog: Catalog::recover(&options, ledger),
             routing: Routing::recover(&options, ledger),
             consumers: Consumers::default(),
@@ -189,6 +189,7 @@ impl Dispatcher {
                 self.sessions.tell(session, event);
             }
         }
+        self.stats.losses.write_due(&mut self.turn);
         let entry = self.turn.proposals.take(self.turn.clock.log)?;
         self.turn.assert_readable(&entry);
         self.turn.budget.entry_taken();

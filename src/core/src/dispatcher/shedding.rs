@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::internal::Internal;
+use isthmus_model::loss::{Loss, LossReason};
 use isthmus_model::{AttachMode, ClientProblem, Lifetime, QueueId};
 
 use super::{ClientName, Dispatcher, MemoryLevel};
@@ -59,10 +60,15 @@ impl Dispatcher {
         let is_qos0 = matches!(queue.def.lifetime, Lifetime::Exclusive(_))
             && Internal::of_name(&queue.def.name) == Some(Internal::MqttSession)
             && consumer.is_some_and(|it| it.mode == AttachMode::ConsumeSettled);
+        let keeps_them = queue.has_dead_letter_target();
         let has_more =
             self.dead_letters().drop_at_most_once(ledger, id, is_qos0, before - bytes.min(before));
         let dropped = ready.saturating_sub(self.queues.get(id).map_or(0, |it| it.ready.len()));
         self.blame_subscriber(id, dropped);
+        // Nobody has asked for these discards, although they are counted as those of a limit.
+        if let Some(queue) = self.queues.get(id).filter(|_| !keeps_them) {
+            self.stats.record_loss(Loss::new(queue.subject(), LossReason::MemoryLow, dropped));
+        }
         self.stats.update_queue(&self.turn, &mut self.queues, id);
         has_more
     }

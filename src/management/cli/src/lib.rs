@@ -28,6 +28,7 @@ mod keys;
 mod limits;
 mod local_credential;
 mod log_level;
+mod losses;
 mod messages;
 mod migrate;
 mod mobile;
@@ -125,6 +126,8 @@ pub enum ManageCommand {
     Status(status::StatusArgs),
     /// Manage queues, and publish and receive as an SQS client
     Queues(queues::QueuesArgs),
+    /// List and acknowledge the messages that were lost although nobody asked for that
+    Losses(losses::LossesArgs),
     /// Restore purged and deleted queues with their messages
     Trash(trash::TrashArgs),
     /// Manage and browse streams and their stored offsets
@@ -335,6 +338,7 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::BackupSchedule(args) => backup_schedule::run(&to(&args.target)?, args),
         ManageCommand::Findings(args) => findings::run(&to(&args.target)?, args),
         ManageCommand::AlertTopic(args) => alerts::run(&to(&args.target)?, args),
+        ManageCommand::Losses(args) => losses::run(&to(&args.target)?, args),
         ManageCommand::Trash(args) => trash::run(&to(&args.target)?, args),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Clock(args) => clock::run(&to(&args.target)?, args),

@@ -18,6 +18,7 @@ import { deliveryStreams } from './pages/firehose/delivery-streams.js'
 import { flow } from './pages/flow/flow.js'
 import { dataStream } from './pages/kinesis/data-stream.js'
 import { dataStreams } from './pages/kinesis/data-streams.js'
+import { losses } from './pages/losses.js'
 import { migration } from './pages/migration/migration.js'
 import { move } from './pages/migration/move.js'
 import { application } from './pages/mobile/application.js'
@@ -102,6 +103,7 @@ export const PAGES = [
   { page: 'policies', label: 'Policies', icon: 'policy', open: policies },
   { page: 'cluster', label: 'Cluster', icon: 'server', open: cluster },
   { page: 'encryption', label: 'Encryption', icon: 'lock', open: encryption },
+  { page: 'losses', label: 'Losses', icon: 'warning', open: losses },
   { page: 'audit-log', label: 'Audit log', icon: 'audit', open: auditLog },
   { page: 'definitions', label: 'Definitions', icon: 'file', open: definitions },
 ]

@@ -15,7 +15,7 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ("AWS services", "topics push sms captured data-streams delivery-streams table-schemas"),
     (
         "Monitoring",
-        "health findings alert-topic connections consumers search trace audit-log log-level support-bundle",
+        "health findings losses alert-topic connections consumers search trace audit-log log-level support-bundle",
     ),
     (
         "Security",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Client, Environment, Peer, User, decide};
 use isthmus_contract::Description;
+use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
 use isthmus_model::{Action, CommandError, Resource, Table, Value};
 use isthmus_outbound::Connector;
 use isthmus_outbound::aws::{self, CredentialSource};
@@ -180,6 +181,23 @@ impl Context {
         let text =
             password.map(|password| self.shared.config.reveal(&self.vhost, password, server));
         text.transpose().map_err(Failure::refused)
+    }
+
+    /// Adds to the record of losses. A position that is stored afterwards never precedes it in the log.
+    pub(crate) fn record_loss(&self, reason: LossReason, count: u64) {
+        if !self.is_test {
+            let subject = Subject::new(SubjectKind::Bridge, &self.vhost, &self.name);
+            self.shared.broker.record_loss(Loss::new(subject, reason, count));
+        }
+    }
+
+    /// The source has removed so many `messages` before the bridge read them, or may have removed some.
+    pub(crate) fn report_gap(&self, messages: Option<u64>) {
+        self.meter.lock().counts.gaps += 1;
+        match messages {
+            Some(count) => self.record_loss(LossReason::Overtaken, count),
+            None => self.record_loss(LossReason::SourceGap, 1),
+        }
     }
 }
 

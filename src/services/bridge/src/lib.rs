@@ -24,7 +24,6 @@ mod expiry;
 mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
-mod gaps;
 mod lanes;
 mod link;
 mod local;

@@ -88,10 +88,7 @@ pub(crate) struct Stats {
     pub(crate) is_yielding: bool,
     /// Only a migration's bridge has one.
     pub(crate) tally: Option<Tally>,
-    /// When it last found that its source had removed unread messages, in Unix milliseconds.
-    pub(crate) last_gap_ms: Option<u64>,
-    /// When it last dropped a message that it had already forwarded, in Unix milliseconds.
-    pub(crate) last_return_ms: Option<u64>,
+    return_logged_at: Option<Instant>,
     logged_at: Option<Instant>,
     gap_at: Option<Instant>,
 }
@@ -170,29 +167,20 @@ impl Meter {
             Some(LastError { failure, since_ms, at_ms, count, retry_at: now + pause });
     }
 
-    /// The source has, or may have, removed messages before the bridge read them.
-    pub(crate) fn count_gap(&self) {
-        let mut stats = self.lock();
-        stats.counts.gaps += 1;
-        stats.last_gap_ms = Some(self.env.now_ms());
-    }
-
-    /// Counts a gap that keeps growing, once per minute. Returns whether to log it.
-    pub(crate) fn count_growing_gap(&self) -> bool {
+    /// Whether a gap that keeps growing is to be reported again: once per minute.
+    pub(crate) fn is_growing_gap_due(&self) -> bool {
         let is_due = self.lock().gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if is_due {
             self.lock().gap_at = Some(Instant::now());
-            self.count_gap();
         }
         is_due
     }
 
-    /// A message has come back and is dropped. It is noted once per minute, because the time is stored.
+    /// A message has come back and is dropped. That is logged once per minute.
     pub(crate) fn note_return(&self, message_id: Option<&impl std::fmt::Debug>) {
-        let (mut stats, now_ms) = (self.lock(), self.env.now_ms());
-        let age = |at_ms| Duration::from_millis(now_ms.abs_diff(at_ms));
-        if stats.last_return_ms.is_none_or(|at_ms| age(at_ms) >= LOG_INTERVAL) {
-            stats.last_return_ms = Some(now_ms);
+        let mut stats = self.lock();
+        if stats.return_logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            stats.return_logged_at = Some(Instant::now());
             tracing::warn!(
                 message_id = message_id.map(tracing::field::debug),
                 "dropped a message that this bridge has already forwarded; if it was republished \

@@ -8,13 +8,15 @@ use isthmus_api::bridges::{
     BridgeEnds, BridgeError, BridgeRequestDurations, BridgeSourceQueue, BridgeStatus, BridgeType,
 };
 use isthmus_broker::Unrestricted;
+use isthmus_broker::losses::Row;
+use isthmus_model::loss::{LossReason, Subject, SubjectKind};
 use tokio::time::Instant;
 
 use crate::definition::{Consuming, Definition, Input, declares_stream};
+use crate::local;
 use crate::meter::{Meter, REQUEST_BUCKETS_S, State, Stats};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Bridges;
-use crate::{gaps, local};
 
 const NO_OWNER: &str =
     "imported, or stored by an earlier release; resume it to run it with your permissions";
@@ -175,7 +177,10 @@ impl Bridges {
             offset_name: from.offset_name().to_owned(),
             kind: None,
         });
-        let skipped = gaps::Skipped::stored(&self.shared, key).updated(stats);
+        let settings = self.shared.broker.settings().borrow().clone();
+        let subject = Subject::new(SubjectKind::Bridge, &key.vhost, &key.name);
+        let last_ms = |reason| Row::of(&settings, &subject, reason).map(|row| row.last_ms);
+        let gap_ms = last_ms(LossReason::Overtaken).max(last_ms(LossReason::SourceGap));
         let since = |ms| Duration::from_millis(self.shared.env.now_ms().saturating_sub(ms));
         let definition = definition.as_ref().ok();
         BridgeStatus {
@@ -198,8 +203,8 @@ impl Bridges {
             lag_seconds: stats.lag.map(seconds),
             rate: stats.rate.round() as u64,
             last_progress_seconds: seconds(without_progress),
-            last_gap_seconds: skipped.gap_ms.map(since).map(seconds),
-            last_return_seconds: skipped.return_ms.map(since).map(seconds),
+            last_gap_seconds: gap_ms.map(since).map(seconds),
+            last_return_seconds: last_ms(LossReason::BridgeLoop).map(since).map(seconds),
             remaining: stats.remaining,
             counts: stats.counts.clone(),
             request_seconds: BridgeRequestDurations { sum: seconds(stats.request_time), buckets },

@@ -11,7 +11,6 @@ use crate::backoff::Backoff;
 use crate::context::Context;
 use crate::definition::{Definition, Input, Output};
 use crate::end::{Cause, Failure};
-use crate::gaps;
 use crate::local::destination::end_session;
 use crate::local::source::Frontier;
 use crate::meter::{Meter, Part, State};
@@ -126,7 +125,6 @@ impl Worker {
             Goal::Backlog(_) if result.is_err() => Goal::Backlog(None),
             goal => goal,
         };
-        gaps::save(cx).await?;
         self.record(plan, goals[0].remaining(), drain.remaining() == Some(0)).await?;
         result
     }
@@ -140,7 +138,6 @@ impl Worker {
             let remaining = if is_over { Some(0) } else { self.meter.lock().remaining };
             // A failure is tried again in a second.
             self.record(plan, remaining, false).await.ok();
-            gaps::save(cx).await.ok();
             if plan.is_move() {
                 // A crash also ends the connection, and leaves no time to store this.
                 let halt = self.meter.deliveries.lock().after_crash();
@@ -214,7 +211,6 @@ impl Worker {
         let cleaning = async {
             if next.is_none() {
                 crate::sharded::checkpoint::remove(&self.shared, &self.key).await?;
-                gaps::remove(&self.shared, &self.key).await?;
             }
             let cx = self.context(old).await?;
             if let Output::Local(place, _) = &cx.definition.output

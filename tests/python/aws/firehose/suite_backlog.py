@@ -163,5 +163,8 @@ def test_expired_records_are_reported_until_they_are_acknowledged(broker: Broker
     eventually(lambda: "records expired before Firehose" in broker.log(), PATIENCE_S)
     broker.restart()
     eventually(lambda: reasons() == ["Retention removed 3 records before delivery."], PATIENCE_S)
+    [loss] = Operator(broker).get("losses")
+    assert (loss["name"], loss["reason"], loss["messages"]) == (stream.name, "overtaken", 3)
     Operator(broker).api("DELETE", f"delivery-streams/%2F/{stream.name}/losses")
+    assert Operator(broker).get("losses") == []
     eventually(lambda: not reasons(), PATIENCE_S)

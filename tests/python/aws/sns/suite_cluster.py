@@ -86,8 +86,9 @@ def test_the_next_leader_reports_dropped_messages(cluster: Cluster, hook: Hook) 
     eventually(lambda: reported() == expected, 20)
     # Drops are stored every second.
     time.sleep(2)
-    cluster.transfer()
-    eventually(lambda: reported() == expected, 20)
+    cluster.kill(cluster.leader().number)
+    topic.sns = clients(cluster.leader())[0]
+    eventually(lambda: "3 messages were" in str(reported()), 20)
     topic.publish("a")
     eventually(lambda: topic.status(cluster.leader())["dropped"] == 4)
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use isthmus_firehose::{Checkpoint, DatabaseState, Position, Positions, Redriven, TableIds};
 use isthmus_model::QueueId;
+use isthmus_model::loss::{Loss, LossReason, Subject};
 use isthmus_model::stream::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::backlog::ShardState;
 use super::plan::{Plan, Range};
-use crate::firehose::losses::Losses;
 
 /// How many finished redrives and removed shards are remembered, to report their loss.
 const FORMER_SHARDS_MAX: usize = 16;
@@ -47,11 +47,21 @@ pub(in crate::firehose) struct Rewind {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::firehose) struct Notes {
-    pub(in crate::firehose) losses: Losses,
+    #[serde(rename = "losses")]
+    pub(in crate::firehose) rollback: Rollback,
     /// The schema of the offsets table that has confirmed the positions.
     schema: Option<String>,
     /// The older positions that the destination had when the delivery stream was pointed at it.
     outdated: Positions,
+}
+
+/// The last time that the database had lost commits.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::firehose) struct Rollback {
+    #[serde(rename = "last_rollback_ms")]
+    pub(in crate::firehose) at_ms: Option<u64>,
+    pub(in crate::firehose) reloaded: u64,
 }
 
 impl Notes {
@@ -102,21 +112,19 @@ impl Reload {
         self.records + self.expired + self.redriven > 0 || self.lost_replay_ms.is_some()
     }
 
-    pub(super) fn add_to(&self, losses: &mut Losses, now_ms: u64) {
-        let earliest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
-        if self.lacks_positions {
-            losses.positions_missing_ms = Some(now_ms);
-        }
-        if self.is_outdated {
-            losses.positions_outdated_ms = Some(now_ms);
-        }
-        if self.is_rollback() {
-            (losses.last_rollback_ms, losses.reloaded) = (Some(now_ms), self.records);
-            losses.expired += self.expired;
-            losses.redriven += self.redriven;
-            losses.lost_replay_ms = earliest(losses.lost_replay_ms, self.lost_replay_ms);
-            losses.lost_redrive_ms = earliest(losses.lost_redrive_ms, self.lost_redrive_ms);
-        }
+    /// What it cannot bring back. Counts may be zero.
+    pub(super) fn losses(&self, subject: &Subject) -> [Loss; 5] {
+        [
+            (LossReason::PositionsMissing, self.lacks_positions.into(), None),
+            (LossReason::PositionsOutdated, self.is_outdated.into(), None),
+            (LossReason::DatabaseRollback, self.expired, None),
+            (LossReason::RedriveRollback, self.redriven, self.lost_redrive_ms),
+            (LossReason::ReplayRollback, self.lost_replay_ms.is_some().into(), self.lost_replay_ms),
+        ]
+        .map(|(reason, count, replay_from_ms)| Loss {
+            replay_from_ms,
+            ..Loss::new(subject.clone(), reason, count)
+        })
     }
 }
 
@@ -165,7 +173,6 @@ impl Rewind {
         self.replay.clear();
         // A replay is how a new table gets its rows.
         self.tables = None;
-        self.notes.losses.clear_unknown();
     }
 
     pub(super) fn is_confirmed_by(&self, target: &str) -> bool {

@@ -15,6 +15,7 @@ use isthmus_firehose::{
     self as sinks, Destination, ErrorQueue, Outcome, Record, Step, TableSchema,
 };
 use isthmus_model::QueueId;
+use isthmus_model::loss::LossReason;
 use isthmus_model::stream::Offset;
 use isthmus_model::timeline::StreamHistory;
 use tokio::sync::Notify;
@@ -290,7 +291,7 @@ impl Worker {
     async fn correct_offsets(&mut self, shards: &mut [ShardState], lost: u64) -> Result<(), Error> {
         // First, because the new offsets leave no trace of them.
         if lost > 0 {
-            self.edit_progress(|progress| progress.rewind.notes.losses.overtaken += lost).await?;
+            self.record_loss(LossReason::Overtaken, lost);
         }
         let mut offsets = Vec::new();
         for shard in shards.iter_mut().filter(|shard| shard.stored != Some(shard.position())) {

@@ -1,5 +1,5 @@
 //! Removes subscriptions that nobody has confirmed in time, and the records of ended ones that are
-//! drained or were restored. A record stays while its drops are reported.
+//! drained or were restored.
 
 use isthmus_model::{SettingKey, Table};
 
@@ -7,7 +7,7 @@ use super::TICK;
 use crate::common::shared::Shared;
 use crate::sns::catalog::SLICE;
 use crate::sns::changes::Change;
-use crate::sns::{drops, ended};
+use crate::sns::ended;
 
 pub(super) async fn run(shared: &Shared) {
     loop {
@@ -24,10 +24,10 @@ pub(super) async fn run(shared: &Shared) {
 }
 
 fn due(shared: &Shared) -> Vec<(SettingKey, Option<Table>)> {
-    let (catalog, now_ms) = (shared.sns().catalog(), shared.env.now_ms());
+    let catalog = shared.sns().catalog();
     let obsolete = catalog.ended.iter().filter(|(key, (_, one))| {
         let is_drained = one.status.lock().lacks_outbox;
-        is_drained && !drops::are_reported(one, now_ms) || catalog.subscriptions.contains_key(key)
+        is_drained || catalog.subscriptions.contains_key(key)
     });
     let records = obsolete.map(|(key, _)| ended::record_key(key));
     let keys = catalog.expired(shared.env.now_s()).cloned().chain(records);

@@ -18,7 +18,7 @@ use crate::sns::routing::{self, Plan, SUBSCRIPTION};
 use crate::sns::subscription::Subscription;
 use crate::sns::topic::Topic;
 use crate::sns::{
-    EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, drops, fifo, mobile, own_queue, replay,
+    EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, fifo, mobile, own_queue, replay,
 };
 
 /// What exists for a subscription or a FIFO topic.
@@ -125,7 +125,6 @@ impl Wirer<'_> {
             wiring
                 .replay
                 .take_if(|(id, _)| *id != subscription.replay_id || subscription.ended_s.is_some());
-            drops::restore(self.shared, &subscription);
             if subscription.ended_s.is_some() {
                 return self.drain(&topic, &subscription, wiring).await;
             }
@@ -181,7 +180,6 @@ impl Wirer<'_> {
 
     async fn remove(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
         (wiring.task, wiring.replay) = (None, None);
-        drops::save_later(self.shared, key);
         replay::forget(self.shared, key).await?;
         wiring.bind(self.client, None).await?;
         if let Some(name) = wiring.queue.as_deref().map(Arc::<str>::from) {

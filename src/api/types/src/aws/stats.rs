@@ -83,8 +83,6 @@ pub struct TopicFailures {
     /// Recent drops, also under earlier leaders, and the time since the last one.
     pub dropped: u64,
     pub since_drop: Option<std::time::Duration>,
-    /// Whether a subscription that dropped some of them has ended.
-    pub has_ended_subscription: bool,
 }
 
 /// A provider whose last request failed.

@@ -308,6 +308,7 @@ impl Dispatcher {
             ManageOp::Set { key, value } => {
                 self.declarations().set_setting(ledger, id, token, key, value)
             }
+            ManageOp::AcknowledgeLosses(ids) => self.acknowledge_losses(id, token, &ids),
             ManageOp::DeclareVhost { name } => {
                 let facts = self.turn.proposals.facts_len();
                 self.catalog.begin_change(id);

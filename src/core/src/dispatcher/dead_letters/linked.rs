@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::LINK_DEAD_LETTERS;
+use isthmus_model::loss::{Loss, LossReason};
 use isthmus_model::{DiscardReason, QueueId};
 
 use super::{Cause, DeadLetters};
@@ -25,6 +26,9 @@ impl DeadLetters<'_> {
         if let (Some(halt), Some(queue)) = (run.batch.marks.halt(), self.queues.get(id)) {
             let is_discarded = self.stats.counters.dropped > dropped_before;
             halt.count_diverted(Arc::clone(&queue.def.name), is_discarded);
+            if is_discarded {
+                self.stats.record_loss(Loss::new(queue.subject(), LossReason::LinkQueueFull, 1));
+            }
         }
     }
 

@@ -3,13 +3,30 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
-use isthmus_model::{DeathReason, DiscardReason};
+use isthmus_model::loss::{Loss, LossReason, Subject};
+use isthmus_model::{Author, DeathReason, DiscardReason};
 
 use super::{Stats, Warning};
 use crate::dispatcher::queues::{Exit, Queue};
 
 impl Stats {
+    /// Counts discarded messages that are in no queue.
+    #[inline]
     pub(crate) fn count_discards(&mut self, reason: DiscardReason, count: u64) {
+        self.count_discards_of(|| Subject::others(""), reason, count);
+    }
+
+    /// Counts discarded messages. If nobody has asked for that, they are a loss of `subject`.
+    #[inline]
+    pub(crate) fn count_discards_of(
+        &mut self,
+        subject: impl FnOnce() -> Subject,
+        reason: DiscardReason,
+        count: u64,
+    ) {
+        if reason.author() == Author::Nobody {
+            self.record_loss(Loss::new(subject(), LossReason::Discarded(reason), count));
+        }
         self.counters.discarded.add(reason, count);
         if reason == DiscardReason::Duplicate {
             self.counters.deduplicated += count;
@@ -32,7 +49,7 @@ impl Stats {
                 queue.counters_mut().dead_lettered += count;
             }
             Exit::Dropped(_, reason) => self.count_dropped(queue, reason, count),
-            Exit::Discarded(reason) => self.count_discards(reason, count),
+            Exit::Discarded(reason) => self.count_discards_of(|| queue.subject(), reason, count),
         }
         if let Exit::DeadLettered(DeathReason::Expired)
         | Exit::Dropped(DeathReason::Expired, _)
@@ -44,10 +61,14 @@ impl Stats {
     }
 
     fn count_dropped(&mut self, queue: &mut Queue, reason: DiscardReason, count: u64) {
-        self.count_discards(reason, count);
+        self.count_discards_of(|| queue.subject(), reason, count);
         self.counters.dropped += count;
         queue.counters_mut().dropped += count;
         if matches!(reason, DiscardReason::DeadLetterUnroutable | DiscardReason::DeadLetterCycle) {
+            // Requested, but recorded for the finding that names the queue.
+            if reason.author() != Author::Nobody {
+                self.record_loss(Loss::new(queue.subject(), LossReason::Discarded(reason), count));
+            }
             let rare = queue.rare_mut();
             rare.lost_dead_letters += count;
             let total = rare.lost_dead_letters;
@@ -74,6 +95,6 @@ impl Stats {
         } else {
             DiscardReason::QueueDeleted
         };
-        self.count_discards(reason, count);
+        self.count_discards_of(|| queue.subject(), reason, count);
     }
 }

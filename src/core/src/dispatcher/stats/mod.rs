@@ -8,6 +8,7 @@ mod contents;
 mod culprits;
 mod discards;
 mod exchanges;
+mod losses;
 mod named;
 mod notices;
 mod queues;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use isthmus_model::{DiscardReason, Discards, QueueId};
 
 use self::culprits::Culprits;
+use self::losses::Losses;
 use self::named::NamedTable;
 use self::queues::Totals;
 use self::traffic::Traffic;
@@ -46,6 +48,7 @@ pub(crate) struct Stats {
     pub(crate) advisories: Advisories,
     pub(crate) events: Events,
     pub(crate) traffic: Traffic,
+    pub(crate) losses: Losses,
     totals: Totals,
     exchanges: NamedTable<ExchangeCounters>,
     topics: NamedTable<TopicCounters>,

@@ -31,6 +31,7 @@ mod leases;
 mod leases_model;
 mod lifetime;
 mod limits;
+mod losses;
 mod model;
 mod order;
 mod pages;

@@ -18,6 +18,7 @@ pub(crate) mod firehose;
 mod flow;
 pub(crate) mod kinesis;
 pub(crate) mod login;
+pub(crate) mod losses;
 pub(crate) mod messages;
 pub(crate) mod mqtt;
 pub(crate) mod overview;
@@ -52,6 +53,7 @@ pub(crate) const ROUTES: &[&[Route]] = &[
     flow::ROUTES,
     kinesis::ROUTES,
     login::ROUTES,
+    losses::ROUTES,
     messages::ROUTES,
     mqtt::ROUTES,
     overview::ROUTES,

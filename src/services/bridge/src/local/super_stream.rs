@@ -224,7 +224,7 @@ impl Reader {
         if self.since_ms.is_none() && offset > self.next {
             let (stream, messages) = (&*self.shard, offset - self.next);
             (self.next, self.settled_part) = (offset, None);
-            self.feed.cx.meter.count_gap();
+            self.feed.cx.report_gap(Some(messages));
             tracing::warn!(
                 stream,
                 messages,

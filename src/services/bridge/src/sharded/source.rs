@@ -20,7 +20,6 @@ use super::{Cursor, Feed, Listing, Retention};
 use crate::context::Context;
 use crate::definition::Output;
 use crate::end::{Failure, LeaseTerms, Received, Source, Work};
-use crate::gaps;
 use crate::message::{Message, Receipt};
 use crate::meter::State;
 use crate::remote::Trust;
@@ -90,15 +89,13 @@ pub(crate) async fn open(
     }))
 }
 
-/// Stores a gap first, because the checkpoint that passes it leaves no trace of it.
 async fn store(cx: Arc<Context>, checkpoint: Checkpoint) -> Result<(), CommandError> {
-    gaps::save(&cx).await?;
     checkpoint.store(Arc::clone(&cx.shared), cx.key()).await
 }
 
 fn report_deleted(cx: &Context, shards: &[Arc<str>]) {
     for shard in shards {
-        cx.meter.count_gap();
+        cx.report_gap(None);
         tracing::warn!(
             shard = &**shard,
             "a shard expired or was deleted before the bridge finished it; records may be missing"
@@ -155,7 +152,8 @@ impl ShardedSource {
             return;
         };
         let gap_ms = retention.horizon_ms(self.cx.env().now_ms()).saturating_sub(read_ms);
-        if gap_ms > 0 && !self.cx.is_test && self.cx.meter.count_growing_gap() {
+        if gap_ms > 0 && !self.cx.is_test && self.cx.meter.is_growing_gap_due() {
+            self.cx.report_gap(None);
             tracing::warn!(
                 gap_seconds = gap_ms.div_ceil(1000),
                 retention_hours = retention.period_ms / 3_600_000,

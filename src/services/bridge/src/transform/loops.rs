@@ -77,6 +77,7 @@ pub(super) fn around(
             destination_address(cx, message).is_some_and(|to| visited.contains(&to.as_str()));
         if crossed > 0 && !is_move {
             cx.meter.note_return(message.properties.message_id.as_ref());
+            cx.record_loss(isthmus_model::loss::LossReason::BridgeLoop, 1);
         }
         if crossed > 0 || goes_back || visited.len() >= hops {
             return Fate::Drop;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::Client;
+use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_query_protocol::{Commit, Counts, Position, Semantics, Shrink, Stall};
 
@@ -68,13 +69,17 @@ impl Job {
         let mut access = self.owner.access(term, &self.vhost).await?;
         let writer = Writer { term, client: &run.client, key: &query.key, access: &mut *access };
         let looping = term.looping_results(query, tail).await?;
+        record_missed(term, query, commit.counts.missed);
         let attempt = run.attempt(store, writer, (commit, tail), looping).await;
         {
             let mut live = query.live.lock();
             live.checkpoint = store.checkpoint.clone();
             let is_current = live.job.as_ref() == Some(&self.token);
             match attempt? {
-                Attempt::Stored(counts) => live.counts.add(&counts),
+                Attempt::Stored(counts) => {
+                    live.counts.add(&counts);
+                    live.missed_ahead = live.missed_ahead.saturating_sub(counts.missed);
+                }
                 Attempt::NoRoom { results: results @ 1.., .. } if commit.can_shrink => {
                     return Ok(Some(Shrink { results }));
                 }
@@ -95,6 +100,17 @@ impl Job {
         }
         run.trim_buffers(&commit.positions).await;
         Ok(None)
+    }
+}
+
+/// Before the commit, whose positions leave no trace of them. A repeated commit has them again.
+fn record_missed(term: &Term, query: &Query, missed: u64) {
+    let mut live = query.live.lock();
+    if let new @ 1.. = missed.saturating_sub(live.missed_ahead) {
+        live.missed_ahead = missed;
+        drop(live);
+        let subject = Subject::new(SubjectKind::Query, &query.key.vhost, &query.key.name);
+        term.shared.broker.record_loss(Loss::new(subject, LossReason::Overtaken, new));
     }
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct Live {
     /// These count from the beginning of the term.
     pub(crate) restarts: u64,
     pub(crate) counts: Counts,
+    /// Missed records that are in the record of losses, and whose commit has yet to succeed.
+    pub(crate) missed_ahead: u64,
     failures: u32,
     pub(crate) retry_at: Option<Instant>,
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use isthmus_backoff::backoff;
 use isthmus_firehose::{DatabaseState, Redriven};
+use isthmus_model::loss::{Loss, LossReason};
 use tokio::time::{Instant, timeout};
 
 use super::{Input, SLEEP_MAX, Worker};
 use crate::common::error::Error;
 use crate::firehose::delivery::backlog::ShardState;
 use crate::firehose::delivery::plan::{Plan, Progress, Range};
-use crate::firehose::delivery::rewind::Rewind;
+use crate::firehose::delivery::rewind::{Rewind, Rollback};
+use crate::firehose::missing::{self, Missing};
 
 /// The pause before an idle delivery stream checks its database. It doubles up to the second value,
 /// because a failover loses recent commits, and a serverless database should be able to sleep.
@@ -69,6 +71,8 @@ impl Worker {
         self.store_plan(None).await?;
         self.edit_progress(|progress| progress.rewind.begin_rereading(shards)).await?;
         self.store_offsets(offsets).await?;
+        let missing = Missing::of(&self.shared, &self.stream.key);
+        missing.clear(&self.shared, |row| missing::UNKNOWN.contains(&row.loss.reason)).await?;
         let now_ms = self.shared.env.now_ms();
         self.edit_progress(|progress| {
             // Otherwise another request has arrived, and the next step starts both.
@@ -82,6 +86,14 @@ impl Worker {
         Ok(true)
     }
 
+    pub(super) fn record_loss(&self, reason: LossReason, count: u64) {
+        self.shared.broker.record_loss(Loss::new(
+            missing::subject(&self.stream.key),
+            reason,
+            count,
+        ));
+    }
+
     /// Reports a table of the database `target` that has replaced the loaded one.
     pub(super) async fn note_database(
         &self,
@@ -92,9 +104,8 @@ impl Worker {
         let Some(tables) = state.tables.filter(|it| Some(*it) != rewind.tables) else {
             return Ok(());
         };
-        let (is_replaced, now_ms) =
-            (rewind.is_table_replaced(target, tables), self.shared.env.now_ms());
-        if is_replaced {
+        if rewind.is_table_replaced(target, tables) {
+            self.record_loss(LossReason::TableReplaced, 1);
             let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
             tracing::warn!(
                 vhost,
@@ -103,13 +114,7 @@ impl Worker {
                  stream if rows are missing"
             );
         }
-        self.edit_progress(|Progress { rewind, .. }| {
-            rewind.tables = Some(tables);
-            if is_replaced {
-                rewind.notes.losses.table_replaced_ms = Some(now_ms);
-            }
-        })
-        .await
+        self.edit_progress(|progress| progress.rewind.tables = Some(tables)).await
     }
 
     /// Stores what the database `target` has confirmed.
@@ -156,7 +161,13 @@ impl Worker {
         }
         let now_ms = self.shared.env.now_ms();
         self.edit_progress(|Progress { rewind, .. }| {
-            rewind.roll_back((target, found), &shards).add_to(&mut rewind.notes.losses, now_ms);
+            let reload = rewind.roll_back((target, found), &shards);
+            for loss in reload.losses(&missing::subject(&self.stream.key)) {
+                self.shared.broker.record_loss(loss);
+            }
+            if reload.is_rollback() {
+                rewind.notes.rollback = Rollback { at_ms: Some(now_ms), reloaded: reload.records };
+            }
         })
         .await?;
         let (reloaded, lost) = (reload.records, reload.expired + reload.redriven);

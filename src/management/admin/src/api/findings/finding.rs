@@ -41,6 +41,7 @@ kinds! {
     MemoryAlarm "memory_alarm" Urgent,
     DiskAlarm "disk_alarm" Urgent,
     PausedAfterRestore "paused_after_restore" Urgent,
+    MessagesLost "messages_lost" Urgent,
     NodeAway "node_away" Urgent,
     NodeShort "node_short" Urgent,
     CommitsStalled "commits_stalled" Urgent,
@@ -169,6 +170,8 @@ pub(crate) enum About {
     KeyRing,
     /// The SMS gateway, or the provider of a platform application.
     Provider(String),
+    /// A virtual host, whose name is in both parts.
+    Vhost(Name),
     MqttClient(Name),
     /// What a user does in one virtual host.
     UserInVhost(Name),

@@ -47,6 +47,7 @@ pub(crate) fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>)
         About::User(name) => return ("user", None, Some(name)),
         About::KeyRing => return ("key_ring", None, None),
         About::Provider(_) => return ("provider", None, None),
+        About::Vhost(name) => ("vhost", name),
         About::MqttClient(name) => ("mqtt_client", name),
         About::UserInVhost(name) => ("user", name),
         About::Queue(name) => ("queue", name),
@@ -76,7 +77,8 @@ impl Viewer {
             About::Broker => true,
             About::Node(_) | About::Exchanges | About::Connections => self.is_monitor,
             About::User(_) | About::KeyRing | About::Provider(_) => self.is_administrator,
-            About::MqttClient(name)
+            About::Vhost(name)
+            | About::MqttClient(name)
             | About::UserInVhost(name)
             | About::Queue(name)
             | About::Stream(name)

@@ -31,6 +31,7 @@ impl Api {
         for ((kind, severity), count) in counts {
             page.sample(name, &[("kind", kind.name()), ("severity", severity.name())], count);
         }
+        report.losses.write(page);
 
         let (name, bridges) = ("isthmus_bridges", &report.bridges);
         page.family(name, Type::Gauge, "Bridges that are running, paused or failing");

@@ -26,8 +26,8 @@ use super::{Api, ApiError};
 use crate::resources::cluster::{self, nodes};
 use crate::resources::federation::{self, buffers, links};
 use crate::resources::{
-    alerts, backups, bridges, connections, encryption, firehose, kinesis, mqtt, overview, queries,
-    queues, sns, streams, users,
+    alerts, backups, bridges, connections, encryption, firehose, kinesis, losses, mqtt, overview,
+    queries, queues, sns, streams, users,
 };
 
 /// The time between evaluations while nobody asks.
@@ -79,6 +79,7 @@ pub(crate) struct Report {
     bridges: bridges::findings::Totals,
     deliveries: firehose::findings::Totals,
     links: federation::findings::Totals,
+    losses: losses::findings::Totals,
 }
 
 impl Report {
@@ -219,6 +220,7 @@ impl Api {
         let all_bridges = bridges::summaries(self).await?;
         let Usage { shards, deliveries: delivery_streams } = self.stream_usage(None).await?;
         let all_queries = queries::of_vhosts(self, |_| true).await.unwrap_or_default();
+        let lost = self.losses().await?;
         let members = nodes::members(self).await;
         let now = Instant::now();
 
@@ -240,7 +242,7 @@ impl Api {
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(bridges::following::findings(self));
         found.extend(bridges::drift_findings::check(self));
-        found.extend(state.queries.check(&all_queries, now));
+        found.extend(state.queries.check(&all_queries, &view.settings, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;
         found.extend(state.firehose.check(&delivery_streams, is_paused, (now, now_ms())));
@@ -258,13 +260,15 @@ impl Api {
         found.extend(queues::parked::findings(self).await?);
         found.extend(queues::memory_findings::check(self.broker()?).await);
         found.extend(state.queues.check(self, view, roles, now).await?);
+        losses::findings::add(&mut found, &lost, &self.broker()?.vhost_names(), now_ms());
 
         let findings = state.onsets.confirm(found, now);
         let (bridges, deliveries) = (
             bridges::findings::Totals::of(&all_bridges),
             firehose::findings::Totals::of(&delivery_streams),
         );
-        Ok(Report { findings, bridges, deliveries, links, ..Report::default() })
+        let losses = losses::findings::Totals::of(&lost);
+        Ok(Report { findings, bridges, deliveries, links, losses, ..Report::default() })
     }
 
     async fn check_federation(

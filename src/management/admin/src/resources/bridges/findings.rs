@@ -15,10 +15,6 @@ use crate::resources::queues::findings::Roles;
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER: Duration = Duration::from_secs(300);
 
-/// A gap is urgent for an hour, and then a warning for a day: it may end an outage at night.
-const GAP_URGENT_FOR: Duration = Duration::from_secs(3_600);
-const GAP_REPORTED_FOR: Duration = Duration::from_secs(86_400);
-
 /// Throttling is a failure once nothing has passed for this many seconds.
 const THROTTLED_AFTER_S: f64 = 5.0;
 
@@ -64,8 +60,7 @@ impl Checks {
             let name: Name = (bridge.vhost.as_str().into(), bridge.name.as_str().into());
             let mut track = before.remove(&name).unwrap_or_default();
             let about = About::Bridge(name.clone());
-            let skipped = gap(bridge, about.clone()).into_iter().chain(returned(bridge, &about));
-            for finding in track.check(bridge, about.clone(), now).into_iter().chain(skipped) {
+            if let Some(finding) = track.check(bridge, about, now) {
                 let kind = bridge.source_queue.as_ref().and_then(|queue| queue.kind);
                 let is_stream = kind == Some(BridgeSourceType::Stream);
                 let about = if is_stream { About::Stream } else { About::Queue };
@@ -140,33 +135,6 @@ impl Track {
         let title = format!("Bridge {name} is falling behind");
         Some(Finding::new(Kind::BridgeFallsBehind, about, title, reason, advice))
     }
-}
-
-fn gap(bridge: &BridgeStatus, about: About) -> Option<Finding> {
-    let age = Duration::try_from_secs_f64(bridge.last_gap_seconds?).ok();
-    let age = age.filter(|age| *age < GAP_REPORTED_FOR)?;
-    let title = format!("Bridge {} has skipped part of its source stream", bridge.name);
-    let reason = format!(
-        "It found a gap {} ago. Any messages in it were removed before they were forwarded.",
-        duration(age)
-    );
-    let advice = "See the log for the gap, and raise the stream's retention.";
-    let finding = Finding::new(Kind::StreamOvertaken, about, title, reason, advice);
-    Some(finding.graded(Severity::Warning, age >= GAP_URGENT_FOR))
-}
-
-fn returned(bridge: &BridgeStatus, about: &About) -> Option<Finding> {
-    let age = Duration::try_from_secs_f64(bridge.last_return_seconds?).ok();
-    let age = age.filter(|age| *age < GAP_REPORTED_FOR)?;
-    let title = format!("Bridge {} has dropped messages that came back", bridge.name);
-    let reason = format!(
-        "About {} ago, it received a message that it had already forwarded. Either bridges form a \
-         loop, or an application has republished the message with its headers.",
-        duration(age)
-    );
-    let advice = "Remove the header x-isthmus-path before republishing. For bridges in a loop, set \
-                  hops to the number of bridges that a message may cross.";
-    Some(Finding::new(Kind::BridgeLoop, about.clone(), title, reason, advice))
 }
 
 fn failure(bridge: &BridgeStatus, about: About) -> Finding {
@@ -349,17 +317,6 @@ mod tests {
                 checks.check(&[bridge], false, start + Duration::from_secs(seconds))
             });
             assert_eq!((last[0].kind, last[0].severity), expected);
-        }
-    }
-
-    #[test]
-    fn a_gap_is_reported_for_a_day() {
-        for (seconds, expected) in
-            [(1.0, Some(Severity::Urgent)), (4e3, Some(Severity::Warning)), (9e4, None)]
-        {
-            let bridge = BridgeStatus { last_gap_seconds: Some(seconds), ..Default::default() };
-            let found = Checks::default().check(&[bridge], false, Instant::now());
-            assert_eq!(found.first().map(|finding| finding.severity), expected);
         }
     }
 

@@ -98,28 +98,27 @@ fn failure(failing: &Incoming<'_>, total: usize, now_ms: u64) -> Option<Finding>
     })
 }
 
-/// One finding for each queue from which links have recently diverted copies.
+/// One finding for each queue from which links have recently diverted copies. Those that they have
+/// discarded are in the record of losses.
 fn diverting(links: &[FederationLink], now_ms: u64) -> Vec<Finding> {
-    let mut by_queue: BTreeMap<Name, (u64, u64)> = BTreeMap::new();
-    for link in links {
+    let mut by_queue: BTreeMap<Name, u64> = BTreeMap::new();
+    for link in links.iter().filter(|link| link.diverted > link.discarded) {
         if let Some((at_ms, queue)) = &link.last_diverted
             && now_ms < at_ms + DIVERTED_MEMORY_MS
         {
-            let sums = by_queue.entry((Arc::clone(&link.vhost), Arc::clone(queue))).or_default();
-            *sums = (sums.0 + link.diverted, sums.1 + link.discarded);
+            let name = (Arc::clone(&link.vhost), Arc::clone(queue));
+            *by_queue.entry(name).or_default() += link.diverted - link.discarded;
         }
     }
-    let finding = |(name, (diverted, discarded)): (Name, (u64, u64))| {
+    let finding = |(name, kept): (Name, u64)| {
         let title = format!("Queue {} is missing messages from other brokers", name.1);
         let reason = format!(
-            "It stayed full, so its links stopped waiting. In total they have dead-lettered {} and \
-             discarded {discarded}.",
-            counted(diverted - discarded, "message"),
+            "It stayed full, so its links stopped waiting. In total they have dead-lettered {}.",
+            counted(kept, "message"),
         );
         let advice = "Check its consumers, or raise its limit. Then redrive the messages from its \
                       dead-letter queue, or from federation.dead-letters.";
         Finding::new(Kind::FederationDiverting, About::Queue(name), title, reason, advice)
-            .graded(Severity::Urgent, discarded > 0)
     };
     by_queue.into_iter().map(finding).collect()
 }

@@ -16,7 +16,8 @@ use crate::api::view::{View, spawn_blocking};
 use crate::api::{Api, ApiError};
 use crate::{Snapshot, pace};
 
-/// How long a lost message is reported.
+/// How long an unroutable or dropped message is reported. Neither is a loss: a specification or a user
+/// has asked for it, so it is only counted.
 const MEMORY: Duration = Duration::from_secs(60);
 
 /// Closed connections per second that point to clients which connect for each message, or fail.
@@ -37,7 +38,6 @@ pub(crate) struct Checks {
     unroutable: (u64, u64),
     by_exchange: HashMap<Name, Increase>,
     dropped: Increase,
-    lost_dead_letters: Increase,
     closed: Growth,
     /// All SQS requests, and the refused ones.
     sqs: [Growth; 2],
@@ -112,15 +112,6 @@ impl Checks {
         let dead_letters: u64 = dead_letters.map(|(_, count)| count).sum();
         let others = snapshot.messages_dropped_total.saturating_sub(dead_letters);
         let mut found = Vec::new();
-        if let count @ 1.. = self.lost_dead_letters.observe(dead_letters, MEMORY, now) {
-            found.push(Finding::new(
-                Kind::DeadLettersDiscarded,
-                About::Exchanges,
-                "Dead letters are being discarded",
-                format!("{} reached no queue.", counted(count, "dead letter")),
-                "The log names their source queue. Bind a queue to its dead-letter exchange.",
-            ));
-        }
         if let count @ 1.. = self.dropped.observe(others, MEMORY, now) {
             found.push(Finding::new(
                 Kind::Dropped,

@@ -4,12 +4,15 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use isthmus_api::queries::{QueryState, QueryStatus};
+use isthmus_broker::Settings;
+use isthmus_broker::losses::Row;
+use isthmus_model::loss::{LossReason, Subject, SubjectKind};
 
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name};
 use crate::api::findings::trend::{Growth, Increase};
 use crate::api::findings::words::{counted, growing, quoted};
 
-/// How long rejected and missed records are reported.
+/// How long rejected records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 
 /// Longer than the default idle timeout, which ends most stalls.
@@ -22,14 +25,18 @@ const MEMORY_PERCENT: u64 = 60;
 struct Trends {
     lag: Growth,
     rejected: Increase,
-    missed: Increase,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Checks(HashMap<Name, Trends>);
 
 impl Checks {
-    pub(crate) fn check(&mut self, all: &[QueryStatus], now: Instant) -> Vec<Finding> {
+    pub(crate) fn check(
+        &mut self,
+        all: &[QueryStatus],
+        settings: &Settings,
+        now: Instant,
+    ) -> Vec<Finding> {
         let (mut before, mut found) = (std::mem::take(&mut self.0), Vec::new());
         for query in all {
             let name: Name = (query.vhost.as_str().into(), query.name.as_str().into());
@@ -94,9 +101,12 @@ impl Checks {
                 finding(Kind::QueryMemory, "is near its memory limit", reason, advice)
             }));
             let counts = query.counts_of_term;
-            let missed =
-                trends.missed.observe(counts.missed, MEMORY, now).saturating_add(query.overtaken);
-            found.extend((missed > 0).then(|| {
+            // The record of losses gets these when the query runs again.
+            found.extend((query.overtaken > 0).then(|| {
+                let subject = Subject::new(SubjectKind::Query, &query.vhost, &query.name);
+                let earlier = Row::of(settings, &subject, LossReason::Overtaken);
+                let missed =
+                    earlier.map_or(0, |row| row.loss.count).saturating_add(query.overtaken);
                 let missed = counted(missed, "record");
                 let reason = format!("Retention removed {missed} before the query read them.");
                 let advice = "Raise the retention of its sources, or keep the query running.";

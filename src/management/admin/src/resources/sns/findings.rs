@@ -56,8 +56,7 @@ fn of_topic(topic: &TopicFailures, name: &Name, has_failed: bool) -> Option<Find
         |otherwise: &'static str| if topic.is_blocked { BLOCKED_ADVICE } else { otherwise };
     let about = About::Topic(name.clone());
     let failing = match topic.failing {
-        0 if topic.has_ended_subscription => "An affected subscription was deleted.".to_owned(),
-        0 => "The latest deliveries succeeded.".to_owned(),
+        0 => "No subscription is known to be failing now.".to_owned(),
         count => format!("Deliveries to {} are failing.", counted(count, "subscription")),
     };
     let finding = match dropped {

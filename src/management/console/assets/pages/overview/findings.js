@@ -121,6 +121,7 @@ function target(finding, about) {
   const { kind, name, subscription } = about ?? {}
   const vhost = about?.vhost ?? ''
   if (finding.startsWith('backup_')) return ['View backups', `${link('cluster')}?tab=backups`]
+  if (finding === 'messages_lost') return ['View losses', link('losses')]
   if (finding === 'alerts_failing') return ['View alerts', `${link('cluster')}?tab=alerts`]
   if (ENCRYPTION_FINDINGS.includes(finding)) return ['View encryption', link('encryption')]
   switch (kind) {

@@ -12,7 +12,6 @@ use isthmus_model::{CommandError, Encodings, Note, Outcome, QueueId, Reply, Tabl
 use super::{LocalSource, convert};
 use crate::definition::{Consuming, FilterValues};
 use crate::end::{Failure, Received, Source, Work};
-use crate::gaps;
 use crate::message::{Id, Message, Receipt};
 use crate::stream::{WINDOWS_IN_DOUBT, open_session};
 
@@ -239,7 +238,8 @@ impl Source for StreamSource {
                 self.reach(stored);
             }
             if let Some(offset) = self.passed_over.take().filter(|offset| *offset < stream.first) {
-                report_gap(&self.local, offset).await?;
+                // Its filter may have passed over some of them.
+                report_gap(&self.local, offset, None);
             }
             let LocalSource { from, unsettled, last_tag, .. } = &self.local;
             let is_seeking = matches!(from.start(), Start::Time(_) | Start::Ago(_));
@@ -278,19 +278,18 @@ async fn check_stored_offset(
     let Some(status) = status.await.ok_or(CommandError::NotLeader)? else { return Ok(None) };
     let Some(&stored) = status.offsets.get(local.from.offset_name()) else { return Ok(None) };
     if stored < status.description.first {
-        report_gap(local, stored).await?;
+        report_gap(local, stored, Some(status.description.first - stored));
     }
     Ok(Some(stored.max(status.description.first)))
 }
 
-async fn report_gap(local: &LocalSource, from_offset: Offset) -> Result<(), CommandError> {
-    local.cx.meter.count_gap();
+fn report_gap(local: &LocalSource, from_offset: Offset, messages: Option<u64>) {
+    local.cx.report_gap(messages);
     tracing::warn!(
         stream = local.from.queue.name.as_str(),
         from_offset,
         "messages expired before the bridge read them; increase the stream's retention"
     );
-    gaps::save(&local.cx).await
 }
 
 /// The stream, and the offset that the bridge reads next; `None` for the beginning.

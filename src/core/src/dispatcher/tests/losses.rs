@@ -1,0 +1,87 @@
+//! How losses get into the log.
+
+use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
+use isthmus_model::{Command, DiscardReason, ManageOp};
+
+use super::rig::*;
+use crate::losses::Row;
+use crate::{Fact, MemoryLevel};
+
+fn recorded(rig: &Rig) -> Vec<(String, &'static str, u64)> {
+    let rows = Row::all(rig.ledger.settings()).map(|row| row.loss);
+    rows.map(|loss| (loss.subject.name.to_string(), loss.reason.label(), loss.count)).collect()
+}
+
+fn gap(count: u64) -> Loss {
+    Loss::new(Subject::new(SubjectKind::Bridge, VHOST, "b"), LossReason::Overtaken, count)
+}
+
+fn rig() -> Rig {
+    let mut rig = Rig::new();
+    rig.open("app");
+    rig.declare("app", queue("q"));
+    rig.run();
+    rig
+}
+
+#[test]
+fn a_loss_is_in_the_entry_that_follows_it() {
+    let mut rig = rig();
+    let entries = rig.entries();
+    rig.dispatcher.record_loss(gap(2));
+    rig.dispatcher.record_loss(gap(3));
+    rig.publish("app", [durable("q", "a")]);
+    assert!(rig.propose() && rig.commit());
+    assert!(rig.last_entry().facts.iter().any(|fact| matches!(fact, Fact::Enqueue { .. })));
+    assert_eq!(rig.entries(), entries + 1);
+    rig.crash();
+    assert_eq!(recorded(&rig), [("b".into(), "overtaken", 5)]);
+}
+
+#[test]
+fn losses_without_other_facts_are_batched() {
+    let mut rig = rig();
+    let entries = rig.entries();
+    for _ in 0..10 {
+        rig.ask("app", |_| Command::Discarded { reason: DiscardReason::SessionEvicted, count: 1 });
+        rig.ask("app", |_| Command::Discarded { reason: DiscardReason::Expired, count: 1 });
+        rig.run();
+        rig.advance_ms(10);
+    }
+    assert_eq!(rig.timeout_ms(), Some(0));
+    rig.run();
+    assert_eq!(rig.entries(), entries + 1);
+    assert_eq!(recorded(&rig), [(String::new(), "session_evicted", 10)]);
+}
+
+#[test]
+fn an_acknowledgement_leaves_a_loss_that_is_not_committed_yet() {
+    let mut rig = rig();
+    rig.dispatcher.record_loss(gap(2));
+    rig.dispatcher.flush_losses();
+    rig.run();
+    let seen = Row::all(rig.ledger.settings()).map(|row| row.id).collect();
+    rig.dispatcher.record_loss(gap(1));
+    rig.manage("app", ManageOp::AcknowledgeLosses(seen));
+    rig.run();
+    rig.crash();
+    assert_eq!(recorded(&rig), [("b".into(), "overtaken", 1)]);
+}
+
+#[test]
+fn what_low_memory_drops_is_a_loss_of_its_client() {
+    let (mut rig, name) = (Rig::new(), "mqtt-subscription-deafqos1");
+    rig.limit_memory(1_600_000);
+    rig.open("app");
+    rig.declare("app", queue(name));
+    (0..300).for_each(|_| _ = rig.publish("app", [transient(name, "x".repeat(1000))]));
+    rig.run();
+    rig.advance_ms(3000);
+    rig.dispatcher.set_memory_level(MemoryLevel::Low);
+    rig.run();
+    let dropped = 300 - rig.counts(name).0;
+    rig.delete("app", name);
+    rig.run();
+    rig.crash();
+    assert_eq!(recorded(&rig), [("deaf".into(), "memory_low", dropped)]);
+}
