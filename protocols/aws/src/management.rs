@@ -60,6 +60,10 @@ impl Topics for Endpoint {
         sns::management::list_subscriptions(&self.0, user, vhosts, topic)
     }
 
+    fn check_parked(&self, caller: SnsCaller, queue: String) -> Pending<'_, ()> {
+        sns::management::check_parked(Operator { shared: Arc::clone(&self.0), caller }, queue)
+    }
+
     fn renew_secrets(&self) -> Pending<'_, ()> {
         Box::pin(async {
             firehose::renew_secrets(&self.0).await?;

@@ -327,6 +327,11 @@ impl Client {
         self.attach(queue, how, credit, true).await
     }
 
+    /// Lets this session use `queue` without a permission. The caller has checked the user's right to it.
+    pub fn grant_queue(&self, queue: &str) {
+        self.0.grant_queue(queue);
+    }
+
     /// Browses as [`Client::look`] does, including unacknowledged, leased and delayed messages. It
     /// advances only during [`Consumer::search_next`].
     ///

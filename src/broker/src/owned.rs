@@ -68,11 +68,18 @@ impl Owned {
             && let Some(at) = asked.iter().position(|asked| asked.token == token)
         {
             let Asked { queue, .. } = asked.remove(at);
-            if is_good && let Err(at) = self.index_of(&queue) {
-                // Most have one: a vector that grows by itself begins with four.
-                self.queues.reserve_exact(usize::from(self.queues.is_empty()));
-                self.queues.insert(at, queue);
+            if is_good {
+                self.add(queue);
             }
+        }
+    }
+
+    /// A queue belongs to the connection from now on.
+    pub(crate) fn add(&mut self, queue: Arc<str>) {
+        if let Err(at) = self.index_of(&queue) {
+            // Most have one: a vector that grows by itself begins with four.
+            self.queues.reserve_exact(usize::from(self.queues.is_empty()));
+            self.queues.insert(at, queue);
         }
     }
 

@@ -57,6 +57,12 @@ pub const ERROR_HEADER: &str = "x-isthmus-error";
 /// The service streams of SQL queries. They record the [publisher](crate::publisher) of a message.
 pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
 
+/// The streams that buffer a query's topics and exchanges. Only what the query has read is removed.
+pub const QUERY_INPUT_PREFIX: &str = "amq.stream.query.input.";
+
+/// The prefix of the stored offset with which a query holds back the buffer of a delivery stream.
+pub const QUERY_OFFSET_PREFIX: &str = "query:";
+
 /// The field of a progress with the streams and super streams whose retention is suspended.
 pub const KEPT_STREAMS: &str = "kept-streams";
 
@@ -69,7 +75,7 @@ pub const FEDERATION_PREFIX: &str = "federation: ";
 /// The queue for messages that would otherwise be lost because they have crossed a link.
 pub const LINK_DEAD_LETTERS: &str = "federation.dead-letters";
 
-/// The argument with which a bridge marks its buffer.
+/// The argument with which a bridge marks its buffer. It is false on a stream whose size a user chose.
 pub const BRIDGE_BUFFER: &str = "x-isthmus-bridge-buffer";
 
 /// The default size of such a buffer.

@@ -137,9 +137,22 @@ def test_partial_failures_of_powertools(near: Site, name: str) -> None:
     assert "attempt 3" in dead.headers["x-isthmus-error"]
 
 
-@pytest.mark.parametrize(("is_read", "counts"), [(True, [1, 2]), (False, [1])])
+def test_by_default_reported_failures_are_retried_and_other_responses_succeed(
+    near: Site, name: str
+) -> None:
+    def handler(event: Json, _: Any) -> Any:
+        return report(event["Records"][:1]) if len(function.counts("0")) < 2 else "ok"
+
+    near.fill(name, numbers(2))
+    with Function(handler) as function:
+        near.bridge(name, **to(function, name), dest_retry_delay=0)
+        near.wait(name, forwarded=2, failed=1)
+    assert (function.counts("0"), function.counts("1")) == ([1, 2], [1])
+
+
+@pytest.mark.parametrize(("is_read", "counts"), [(True, [1, 2]), (None, [1, 2]), (False, [1])])
 def test_an_invalid_report_fails_the_batch_if_reports_are_read(
-    near: Site, name: str, is_read: bool, counts: list[int]
+    near: Site, name: str, is_read: bool | None, counts: list[int]
 ) -> None:
     near.fill(name, numbers(2))
     responses = [report([{"messageId": "unknown"}])]

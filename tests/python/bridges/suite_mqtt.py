@@ -100,6 +100,14 @@ def test_what_mqtt_cannot_carry_is_dead_lettered(near: Site, far: Client, name: 
     near.wait(name, forwarded=1, rejected=2)
 
 
+@pytest.mark.parametrize(("exchange", "result"), [("amq.topic", "unroutable"), ("amq.direct", "rejected")])
+def test_only_a_topic_without_subscribers_drops(near: Site, far: Client, name: str, exchange: str, result: str) -> None:
+    near.bridge(name, src_protocol="mqtt", src_uri=far.uri("mqtt"), src_topics=name, dest_exchange=exchange)
+    near.wait_open(name)
+    far.publish(name, [b"a"], "amq.topic")
+    near.wait(name, **{"unroutable": 0, "rejected": 0, result: 1})
+
+
 def test_lost_pubacks_repeat_nothing(near: Site, far: Client, name: str) -> None:
     with Link(far.ports["mqtt"]) as link:
         near.bridge(

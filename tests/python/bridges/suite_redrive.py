@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 
@@ -236,3 +237,50 @@ def test_a_dead_letter_of_0_4_stays_at_a_redrive_and_can_be_moved(near, sqs, nam
     [message] = receive(sqs, url, 1)
     assert message["Body"] == "old"
     assert "x-isthmus-error" not in message.get("MessageAttributes", {})
+
+
+@contextmanager
+def retry_at_the_origin(near, origin, name, tmp_path):
+    """Republishes a job with its headers where a chain of two bridges begins, which ends at an
+    exchange and key of the same name. Yields the broker at that end."""
+    with Site(tmp_path / "end") as end:
+        end.bind(name, "amq.topic", name)
+        source = {} if origin is near else {"src_uri": origin.uri()}
+        near.bridge(name, src_exchange="amq.topic", src_exchange_key=name, dest_exchange="amq.direct", **source)
+        near.bridge("on", src_exchange="amq.direct", src_exchange_key=name, dest_uri=end.uri(), dest_exchange="amq.topic")
+        near.wait_open(name)
+        near.wait_open("on")
+        origin.publish(name, [b"job"], "amq.topic")
+        [got] = end.take(name, 1)
+        origin.publish(name, [b"retry"], "amq.topic", headers=got.headers)
+        yield end
+
+
+@pytest.mark.parametrize("source", ["local", "remote"])
+def test_a_suspected_loop_is_parked_and_passes_after_a_redrive(near, far, name, source, tmp_path):
+    with retry_at_the_origin(near, far if source == "remote" else near, name, tmp_path) as end:
+        status = until(lambda: near.wait(name, looped=1, rejected=0), lambda it: it["parked"] == 1)
+        path = f"queues/%2F/{status['parking_queue']}/messages"
+        [parked] = near.api("GET", path)["messages"]
+        assert "already forwarded" in parked["error"]
+        near.api("PUT", f"users/{name}", {"password": name, "tags": "management"})
+        for read, is_allowed in (("^other$", False), (f"^bridge.{name}", True)):
+            near.api("PUT", f"permissions/%2F/{name}", {"configure": "", "write": "", "read": read})
+            assert (near.ask("GET", path, None, name)[0] == 200) == is_allowed
+        assert near.api("POST", f"{path}/act", RETURN)["done"] == 1
+        [got] = end.take(name, 1)
+        assert (got.body, "x-isthmus-error" in got.headers) == (b"retry", False)
+
+
+def test_a_policy_discards_suspected_loops(near, name, tmp_path):
+    policy = {"pattern": rf"^amq\.parked\.bridge\.{name}$", "definition": {"undeliverable": "discard"}}
+    near.api("PUT", f"policies/%2F/{name}", policy)
+    with retry_at_the_origin(near, near, name, tmp_path):
+        assert "parking_queue" not in near.wait(name, looped=1, in_flight=0, rejected=0)
+
+
+def test_the_parked_messages_of_a_deleted_bridge_become_dead_letters(near, far, name, tmp_path):
+    with retry_at_the_origin(near, far, name, tmp_path):
+        until(lambda: near.wait(name, looped=1, in_flight=0)["parked"] == 1)
+        near.api("DELETE", f"parameters/shovel/%2F/{name}")
+        assert near.bodies(dead(name), 1) == [b"retry"]

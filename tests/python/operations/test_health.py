@@ -209,6 +209,8 @@ def add_faults(system):
     work = sqs.create_queue(QueueName="work", Attributes={"RedrivePolicy": redrive})["QueueUrl"]
     sqs.send_message(QueueUrl=work, MessageBody="x")
     system.steps.append(lambda: sqs.receive_message(QueueUrl=work, VisibilityTimeout=1))
+    discard = {"pattern": r"^amq\.parked\.amq\.sns\.", "definition": {"undeliverable": "discard"}}
+    assert ask(system.broker, "PUT", "policies/%2F/discard", discard).status == 201
     system.web_hook("lossy", 404)
     system.web_hook(
         "kept", 404, RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "undelivered"})

@@ -107,8 +107,6 @@ class Sender(ABC):
     can_refuse = True
     # Whether `start` applies `gives_up`: retries then end after a few seconds.
     can_give_up = False
-    # Whether it has a place for the records that it cannot deliver.
-    sets_aside = True
     # How an HTTP destination throttles, and how it reports its own error.
     throttling: Answer = (429, {})
     server_error: Answer = (500, {})

@@ -155,16 +155,24 @@ class SnsSmsByAws(SnsSms):
 
 
 class SnsDirectSms(SnsSms):
-    """Direct publishes have their own loop, which push shares, and no dead-letter queue."""
+    """Direct publishes have their own loop, which push shares, and park what they give up on."""
 
-    sets_aside = False
+    parking = "amq.parked.amq.sns.mobile.sms"
 
     def send(self, records: list[bytes]) -> None:
         for each in records:
             self.client.publish(PhoneNumber=NUMBER, Message=each.decode())
 
     def counts(self) -> Counts:
-        return Counts(total(self.site, "sms_sent_total"), 0, discarded(self.site, "rejected"))
+        sent, parked = total(self.site, "sms_sent_total"), len(self.set_aside())
+        return Counts(sent, parked, discarded(self.site, "rejected"))
+
+    def set_aside(self) -> list[tuple[str, str]]:
+        status, page = self.site.ask("GET", f"queues/%2F/{self.parking}/messages")
+        return [
+            (names_in(each["payload"])[0], each["error"])
+            for each in (page["messages"] if status == 200 else [])
+        ]
 
     def error(self) -> str | None:
         return next(

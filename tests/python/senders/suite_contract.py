@@ -108,9 +108,8 @@ def test_retries_end_as_configured_with_the_outage_as_the_reason(outcome: Outcom
 
 
 @each_sender(bad_records, *CAUSES, *PARTIAL_CAUSES, long_outage, endless_outage, slow_link)
-def test_every_record_is_accounted_for(outcome: Outcome, kind: type[Sender]) -> None:
+def test_every_record_is_accounted_for(outcome: Outcome) -> None:
     undelivered = sorted({*outcome.good, *outcome.bad} - set(outcome.arrived))
-    kept = undelivered if kind.sets_aside else []
-    assert sorted(name for name, _ in outcome.set_aside) == kept
+    assert sorted(name for name, _ in outcome.set_aside) == undelivered
     assert all(reason for _, reason in outcome.set_aside)
-    assert outcome.counts == (len(set(outcome.arrived)), len(kept), len(undelivered) - len(kept))
+    assert outcome.counts == (len(set(outcome.arrived)), len(undelivered), 0)

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Why SNS has discarded a message.
+use isthmus_model::Author;
+
+/// Why SNS has given up on a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Discard {
     /// The endpoint has refused it for good.
@@ -22,10 +24,28 @@ pub(crate) enum Discard {
     EndpointDisabled,
     /// The phone number has opted out.
     OptedOut,
+    /// An application's event could not be published, because of a permission or a queue's limit.
+    EventRefused,
+}
+
+impl Discard {
+    /// Who asks for discarding such a message. If nobody does, it is parked, unless a policy says
+    /// otherwise.
+    pub(crate) fn author(self) -> Author {
+        match self {
+            Discard::Unsubscribed | Discard::OptedOut | Discard::EventRefused => Author::User,
+            // The former is an unroutable publish, and AWS documents the default TTL.
+            Discard::NotPublished | Discard::Expired => Author::Specification,
+            Discard::Rejected
+            | Discard::RetriesExhausted
+            | Discard::QueueFull
+            | Discard::EndpointDisabled => Author::Nobody,
+        }
+    }
 }
 
 /// The labels of [`Discard`], in its order.
-const DISCARDS: [&str; 8] = [
+const DISCARDS: [&str; 9] = [
     "rejected",
     "retries_exhausted",
     "unsubscribed",
@@ -34,6 +54,7 @@ const DISCARDS: [&str; 8] = [
     "expired",
     "endpoint_disabled",
     "opted_out",
+    "event_refused",
 ];
 
 /// Counts since the start.

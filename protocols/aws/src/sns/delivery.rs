@@ -1,6 +1,6 @@
 //! Empties the outbox of a subscription.
 //!
-//! A message is taken by a lease, and deleted once its endpoint or its dead-letter queue has it. A
+//! A message is taken by a lease, and deleted once it is delivered, dead-lettered or parked. A
 //! retry is the end of a lease. Leases and delivery counts are in the log, so the next leader goes on
 //! with the retry policy where this one stopped.
 
@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause};
-use isthmus_model::internal::SERVICE_QUEUE_PREFIX;
 use isthmus_model::{
     CommandError, Delivery, EnqueueOptions, LeaseChange, LeaseEnd, SettingKey, Take,
 };
@@ -29,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::mark::Mark;
 use super::mobile::{self, Miss, Pace};
 use super::notification::{Addressing, Notification};
+use super::parking::{self, Fate};
 use super::replay::is_running as is_replaying;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
@@ -49,8 +49,9 @@ const LEASE: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// How long a task waits for more messages before it ends.
 const LINGER_MS: u32 = 1_000;
 
-/// How long a message waits for a full dead-letter queue, or for a subscriber with the right to it.
-const HELD_MS: u64 = 20_000;
+/// How long a message waits for room in a dead-letter or parking queue, or for a subscriber with the
+/// right to it.
+pub(super) const HELD_MS: u64 = 20_000;
 
 /// A subscription logs one failure in this many seconds.
 pub(super) const LOG_EVERY_S: i64 = 60;
@@ -133,7 +134,7 @@ async fn empty_outbox(
         let window: usize = match subscription.protocol {
             Protocol::Sqs if topic.is_fifo() => 4,
             Protocol::Sqs | Protocol::Firehose => 64,
-            // Nothing is sent, and drops must keep up with the publishers.
+            // Nothing is sent, and parking must keep up with the publishers.
             _ if is_kept => 64,
             _ if subscription.ended_s.is_some() && !is_in_grace(shared, &subscription, &topic) => {
                 64
@@ -278,18 +279,12 @@ impl Entry {
     /// Only the binding marks messages so. Anybody may have put others into the outbox.
     fn is_from(&self, topic: &Topic) -> bool {
         self.0.annotations.as_ref().and_then(|known| known.mark.as_deref()) == Some(&topic.arn)
-            || self.redrives() > 0
+            || parking::redrives(&self.0) > 0
     }
 
     /// Whether a release before 0.6 queued it only to count it as dropped.
     fn is_forbidden(&self) -> bool {
         self.0.annotations.as_ref().and_then(|known| Mark::of(known)) == Some(Mark::Raw)
-    }
-
-    /// How often it was dead-lettered from its outbox, to which only a redrive can return it.
-    fn redrives(&self) -> u64 {
-        let mut deaths = self.0.annotations.iter().flat_map(|known| &known.deaths);
-        deaths.find(|death| death.queue.starts_with(SERVICE_QUEUE_PREFIX)).map_or(0, |it| it.count)
     }
 }
 
@@ -370,7 +365,7 @@ impl Courier {
         if !is_notification {
             if entry.is_forbidden() {
                 let reason = "the subscriber was deleted or was not allowed to read the topic";
-                return Some(self.discard(Discard::Rejected, reason.to_owned()));
+                return Some(self.set_aside(entry, Discard::Rejected, reason.to_owned()).await);
             }
             let Some(state) = message.text(Field::Confirmation) else {
                 self.shared.counts.discard(Discard::NotPublished, 1);
@@ -389,7 +384,9 @@ impl Courier {
                 let is_kept = error.is_of_sender() && !self.is_replay;
                 let limit = is_kept.then(|| kept::limit(subscription, entry));
                 return Some(match limit.flatten() {
-                    Some((kind, why)) => self.discard(kind, format!("{} ({why})", error.message)),
+                    Some((kind, why)) => {
+                        self.set_aside(entry, kind, format!("{} ({why})", error.message)).await
+                    }
                     None => LeaseEnd::VisibleAfter(HELD_MS),
                 });
             }
@@ -487,10 +484,10 @@ impl Courier {
     }
 
     async fn give_up(&self, entry: &Entry, failure: &Failure, kind: Discard) -> LeaseEnd {
-        let stored = match self.subscription.dead_letter_queue() {
-            Some(arn) => self.enqueue(std::slice::from_ref(entry), &arn, Some(failure)).await,
-            None => Err(Failure::Permanent("none is set".into())),
+        let Some(arn) = self.subscription.dead_letter_queue() else {
+            return self.set_aside(entry, kind, failure.to_string()).await;
         };
+        let stored = self.enqueue(std::slice::from_ref(entry), &arn, Some(failure)).await;
         let Err(why) = stored else {
             add(&self.shared.counts.sns_dead_lettered, 1);
             add(&self.topic.counts.dead_lettered, 1);
@@ -503,7 +500,27 @@ impl Courier {
             self.report(reason, "retrying");
             return LeaseEnd::VisibleAfter(HELD_MS);
         }
-        self.discard(kind, reason)
+        self.set_aside(entry, kind, reason).await
+    }
+
+    /// Parks a message that no dead-letter queue takes, unless it is to be discarded.
+    async fn set_aside(&self, entry: &Entry, kind: Discard, reason: String) -> LeaseEnd {
+        // Parked messages are deleted with their subscription.
+        let kind = if self.subscription.ended_s.is_some() { Discard::Unsubscribed } else { kind };
+        let outbox = self.subscription.outbox();
+        let parking = parking::park(&self.shared, &self.client, &outbox, &entry.0, (kind, &reason));
+        // Boxed, so that other attempts do not have room for it.
+        match Box::pin(parking).await {
+            Ok(Fate::Unwanted) => self.discard(kind, reason),
+            Ok(Fate::Parked) => {
+                self.report(reason, "parked the message");
+                LeaseEnd::Delete
+            }
+            Err(error) => {
+                self.report(format!("{reason} (parking: {})", error.message), "retrying");
+                LeaseEnd::VisibleAfter(HELD_MS)
+            }
+        }
     }
 
     fn discard(&self, kind: Discard, reason: String) -> LeaseEnd {

@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::delivery::HELD_MS;
+use super::parking::{self, Fate};
 use super::topic::Topic;
 use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
 use crate::common::error::Error;
@@ -34,6 +36,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the end of a subscription waits for that.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The reason of a message that is parked from an intake.
+const REFUSED: &str =
+    "a full queue has refused it; a redrive sends it to all subscribers of the topic again";
 
 const TRANSACTION: TransactionId = TransactionId(1);
 
@@ -125,8 +131,9 @@ async fn pass_on(
 ) -> Result<!, CommandError> {
     loop {
         let messages = consumer.next_up_to(BATCH_MAX).await?;
-        let batch = numbered(topic, &messages);
-        shared.counts.discard(Discard::NotPublished, (messages.len() - batch.records.len()) as u64);
+        let published: Vec<_> = messages.iter().filter(|one| is_published(topic, one)).collect();
+        let batch = numbered(topic, &published);
+        shared.counts.discard(Discard::NotPublished, (messages.len() - published.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
         let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
         let publish = |token: Token| Publish {
@@ -141,9 +148,11 @@ async fn pass_on(
         let reply =
             client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await?;
         if matches!(reply, Reply::Published { exceptions } if !exceptions.is_empty()) {
-            // A full queue that another protocol has bound undoes the whole transaction. It must
-            // not stop the topic for everybody else.
-            shared.counts.discard(Discard::QueueFull, client.publish(batch).await?.len() as u64);
+            // One full queue undoes the whole transaction. It must not stop the topic for everybody
+            // else.
+            for refused in client.publish(batch).await? {
+                park(shared, topic, client, published[refused.record as usize]).await?;
+            }
             client.settle(settled).await?;
         }
         if let Some(last) = messages.last() {
@@ -152,26 +161,53 @@ async fn pass_on(
     }
 }
 
+/// Parks a message that a queue has refused, however long that takes: the other queues have it, so it
+/// must not be passed on again.
+async fn park(
+    shared: &Shared,
+    topic: &Topic,
+    client: &Client,
+    message: &Message,
+) -> Result<(), CommandError> {
+    let (intake, why) = (queue_name(topic), (Discard::QueueFull, REFUSED));
+    while !client.is_closed() {
+        match parking::park(shared, client, &intake, message.delivery(), why).await {
+            Ok(fate) => {
+                shared.counts.discard(Discard::QueueFull, u64::from(fate == Fate::Unwanted));
+                return Ok(());
+            }
+            Err(error) => {
+                let (topic, reason) = (&topic.arn, &*error.message);
+                tracing::warn!(topic, reason, "SNS FIFO topic waits to park a refused message");
+                tokio::time::sleep(Duration::from_millis(HELD_MS)).await;
+            }
+        }
+    }
+    Err(CommandError::NotLeader)
+}
+
+/// Anybody may have put other messages into the intake. Only Publish writes the topic's id, and a copy
+/// that was delivered before has a sequence number.
+fn is_published(topic: &Topic, message: &Message) -> bool {
+    let (batch, record) = message.record();
+    Head::of(batch, record).is_some_and(|head| {
+        head.text(Field::Topic) == Some(&topic.id) && head.field(Field::Sequence).is_none()
+    })
+}
+
 /// The messages, addressed to the exchange and with their sequence numbers.
-fn numbered(topic: &Topic, messages: &[Message]) -> Arc<Batch> {
+fn numbered(topic: &Topic, messages: &[&Message]) -> Arc<Batch> {
     let bytes: usize = messages.iter().map(|message| message.body().len() + 256).sum();
     let bytes = bytes + topic.key.name.len() + 2_048;
     let mut builder = BatchBuilder::with_capacity(EncodingId::AWS, messages.len(), bytes);
     let address = builder.address(EXCHANGE, &topic.key.name);
     for message in messages {
         let (batch, record) = message.record();
-        // Anybody may have put other messages into the queue. Only Publish writes the topic's id,
-        // and a copy that was delivered before has a sequence number.
-        let is_published = Head::of(batch, record).is_some_and(|head| {
-            head.text(Field::Topic) == Some(&topic.id) && head.field(Field::Sequence).is_none()
-        });
-        if is_published {
-            let write_head = |head: &mut Vec<u8>| {
-                head.extend_from_slice(batch.head(record));
-                write_field(head, Field::Sequence, &message.delivery().first.to_le_bytes());
-            };
-            builder.add_with(address, write_head, message.body(), RecordFlags::DURABLE.into());
-        }
+        let write_head = |head: &mut Vec<u8>| {
+            head.extend_from_slice(batch.head(record));
+            write_field(head, Field::Sequence, &message.delivery().first.to_le_bytes());
+        };
+        builder.add_with(address, write_head, message.body(), RecordFlags::DURABLE.into());
     }
     Arc::new(builder.finish())
 }

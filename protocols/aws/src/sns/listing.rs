@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isthmus_api::aws::{Pending, SnsList};
 use isthmus_broker::Client;
 use isthmus_model::CommandError;
+use isthmus_model::internal::parking_queue;
 
 use super::service_client;
 use crate::common::shared::Shared;
@@ -36,6 +37,8 @@ pub(super) trait Item: Send + Sync + 'static {
     }
 
     fn set_backlog(_shown: &mut Self::Shown, _messages: u64) {}
+
+    fn set_parked(_shown: &mut Self::Shown, _queue: &str, _messages: u64) {}
 }
 
 struct Listing<I> {
@@ -73,7 +76,7 @@ impl<I: Item> SnsList<I::Shown> for Listing<I> {
     }
 }
 
-/// A row for each item, with the number of messages in its outbox.
+/// A row for each item, with the number of messages in its outbox, and of those that are parked.
 pub(super) async fn with_backlogs<I: Item>(
     shared: &Shared,
     items: Vec<&I>,
@@ -89,6 +92,10 @@ pub(super) async fn with_backlogs<I: Item>(
             };
             if let Ok(queue) = client.describe_queue(&outbox).await {
                 I::set_backlog(&mut row, queue.ready + queue.taken + queue.delayed);
+            }
+            let parking = parking_queue(&outbox);
+            if let Ok(queue) = client.describe_queue(&parking).await {
+                I::set_parked(&mut row, &parking, queue.ready + queue.taken);
             }
             last = Some((vhost, client));
         }

@@ -17,7 +17,7 @@ use isthmus_model::CommandError;
 use isthmus_notify::push::Platform;
 use serde_json::{Map, Value, json};
 
-use super::actor::Actor;
+use super::actor::{Actor, Need};
 use super::attributes::Attributes;
 use super::catalog::Selection;
 use super::changes::tagged;
@@ -25,7 +25,7 @@ use super::listing::{Item, listing, with_backlogs};
 use super::rows::{self, SubscriptionRow, TopicRow, may_see_subscriptions, visit};
 use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
-use super::{INVALID, archive, invalid, publish, routing};
+use super::{INVALID, QUEUE_PREFIX, archive, invalid, publish, routing};
 use crate::common::error::{Code, Error};
 use crate::common::shared::Shared;
 use crate::firehose;
@@ -160,6 +160,26 @@ pub(crate) fn list_subscriptions(
             rows::add_subscriptions(&actor, topic.as_deref(), &mut items).await?;
         }
         Ok(listing(shared, items))
+    })
+}
+
+/// Parked notifications need the right to change their subscription, and to read its topic. Those
+/// without a subscription, such as direct SMS, are for administrators.
+pub(crate) fn check_parked(operator: Operator, queue: String) -> Pending<'static, ()> {
+    pending(async move {
+        let (actor, id) = (operator.actor(), queue.strip_prefix(QUEUE_PREFIX).unwrap_or_default());
+        let found = actor.shared.sns().catalog().of_id(&actor.vhost, id);
+        match found.filter(|subscription| subscription.ended_s.is_none()) {
+            Some(subscription) => {
+                actor.own_subscription(subscription.topic(), id).await?;
+                actor.may(Need::Read, subscription.topic()).await
+            }
+            None if rows::is_administrator(&actor) => Ok(()),
+            None => {
+                let why = format!("only administrators may use the parked messages of '{queue}'");
+                Err(Error::new(Code::AccessDenied, why))
+            }
+        }
     })
 }
 

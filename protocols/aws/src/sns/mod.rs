@@ -36,6 +36,7 @@ pub(crate) mod mobile;
 mod notification;
 mod operations;
 mod page_token;
+mod parking;
 mod publish;
 mod reader;
 mod reconciler;

@@ -45,7 +45,7 @@ pub(super) async fn check_topic(shared: &Shared, subscription: &Subscription) ->
 /// Whether messages get an attempt. Otherwise they are kept until the subscriber has a permission again.
 pub(super) async fn check_attempts(shared: &Shared, of: &Subscription) -> Result<(), Error> {
     check_topic(shared, of).await?;
-    // The attempt would fail for good, and drop the message.
+    // The attempt would fail for good, and park the message.
     if of.protocol == Protocol::Lambda && of.dead_letter_queue().is_none() {
         function(shared, of).await?;
     }

@@ -184,6 +184,8 @@ impl Item for SubscriptionRow {
             replay_status: replay.map(|progress| progress.status.name().to_owned()),
             paused: subscription.is_paused(),
             waiting: None,
+            parked: 0,
+            parking_queue: None,
             delivered: status.delivered,
             failed_attempts: status.failed_attempts,
             dead_lettered: status.dead_lettered,
@@ -202,6 +204,10 @@ impl Item for SubscriptionRow {
 
     fn set_backlog(shown: &mut TopicSubscription, messages: u64) {
         shown.waiting = Some(messages);
+    }
+
+    fn set_parked(shown: &mut TopicSubscription, queue: &str, messages: u64) {
+        (shown.parked, shown.parking_queue) = (messages, Some(queue.to_owned()));
     }
 }
 
@@ -259,7 +265,7 @@ pub(super) async fn add_topics(actor: &Actor<'_>, items: &mut Vec<TopicRow>) {
     }
 }
 
-fn is_administrator(actor: &Actor<'_>) -> bool {
+pub(super) fn is_administrator(actor: &Actor<'_>) -> bool {
     actor.user.tags().iter().any(|tag| tag == "administrator")
 }
 

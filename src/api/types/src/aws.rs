@@ -82,6 +82,9 @@ pub trait Topics: TopicSource {
         topic: Option<String>,
     ) -> PendingList<'_, TopicSubscription>;
 
+    /// Refuses unless the caller may read, redrive and delete the messages parked from SNS's `queue`.
+    fn check_parked(&self, caller: SnsCaller, queue: String) -> Pending<'_, ()>;
+
     /// Encrypts the secrets of platform applications and delivery streams with the ring's newest key.
     fn renew_secrets(&self) -> Pending<'_, ()>;
 

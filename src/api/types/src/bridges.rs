@@ -109,6 +109,12 @@ pub struct BridgeStatus {
     pub backlog: Option<u64>,
     /// Messages taken from the source and not yet settled.
     pub in_flight: u64,
+    /// Messages that wait for an operator, for example because they may be in a loop.
+    #[serde(default)]
+    pub parked: u64,
+    /// The queue with these messages, if it exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parking_queue: Option<String>,
     /// Bytes that may be in flight to or from SQS, SNS and Kinesis.
     pub window_bytes: Option<usize>,
     pub oldest_seconds: Option<f64>,
@@ -120,7 +126,7 @@ pub struct BridgeStatus {
     /// The time since its last gap, until that loss is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap_seconds: Option<f64>,
-    /// The time since it dropped a message that it had already forwarded, for at least a day.
+    /// The time since it received a message that it had already forwarded, for at least a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_return_seconds: Option<f64>,
     /// Messages until the bridge deletes itself.

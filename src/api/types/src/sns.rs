@@ -70,6 +70,11 @@ pub struct TopicSubscription {
     pub paused: bool,
     /// Messages in its outbox.
     pub waiting: Option<u64>,
+    /// Messages that could not be delivered, and wait for an operator.
+    #[serde(default)]
+    pub parked: u64,
+    /// The queue with these messages, if it exists.
+    pub parking_queue: Option<String>,
     pub delivered: u64,
     pub failed_attempts: u64,
     pub dead_lettered: u64,

@@ -337,6 +337,10 @@ impl ClientSession {
         }
     }
 
+    pub(super) fn grant_queue(&self, queue: &str) {
+        self.inbox.lock().owned.add(queue.into());
+    }
+
     /// Asks for something that needs no permission.
     pub(super) fn request_unchecked(&self, command: impl FnOnce(Token) -> Command) -> Answer {
         let asked = self.inbox.lock().ask(0);

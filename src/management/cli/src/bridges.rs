@@ -173,6 +173,9 @@ fn show(broker: &Broker, bridge: &Reply<BridgeStatus>) {
     }
     line("state", cell(&bridge.state));
     line("backlog", cell(&backlog(bridge)));
+    if let Some(queue) = &bridge.parking_queue {
+        line("parked", format!("{} in {}", bridge.parked, cell(queue)));
+    }
     line("oldest", cell(&oldest(bridge)));
     line("rate/s", cell(&bridge.rate));
     line("last error", cell(&last_error(bridge)));

@@ -254,7 +254,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 let queues = in_vhost.replacen("/topics/", "/queues/", 1);
                 let path = format!("{queues}/{}", segment(endpoint));
                 if matches!(broker.api.answer("GET", &path, None), Ok((404, _))) {
-                    let warning = "does not exist; messages are dropped until you create it";
+                    let warning = "does not exist; messages are parked until you create it";
                     writeln!(std::io::stderr(), "warning: queue {endpoint} {warning}").ok();
                 }
             }
@@ -316,8 +316,10 @@ fn subscriptions(
         (Some(vhost), None) => format!("/api/topic-subscriptions/{vhost}"),
         (None, None) => "/api/topic-subscriptions".to_owned(),
     };
-    let columns =
-        ["vhost", "topic", "id", "protocol", "endpoint", "state", "waiting", "dropped", "problem"];
+    let columns = [
+        "vhost", "topic", "id", "protocol", "endpoint", "state", "waiting", "parked", "dropped",
+        "problem",
+    ];
     let first = if topic.is_some() { 2 } else { 0 };
     let row = |one: &TopicSubscription| {
         let cells = [
@@ -328,6 +330,7 @@ fn subscriptions(
             json!(one.endpoint),
             json!(one.state),
             json!(one.waiting),
+            json!(one.parked),
             json!(one.dropped),
             json!(one.problem),
         ];

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use isthmus_model::CommandError;
 
+use crate::discard::Discard;
 use crate::message::{Id, Message, Receipt};
 use crate::meter::State;
 
@@ -198,7 +199,7 @@ pub trait Source: Send {
     fn note_stored(&mut self, _message: &Message, _is_new: bool) {}
 
     /// Called before `accept` for a message that is not wanted at the destination.
-    fn note_dropped(&mut self, _message: &Message) {}
+    fn note_dropped(&mut self, _message: &Message, _reason: Discard) {}
 
     /// Returns expired messages to their queue, which expires them by its own rules. False if this
     /// source cannot do that.

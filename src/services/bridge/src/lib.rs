@@ -19,6 +19,7 @@ mod backoff;
 mod config;
 mod context;
 mod definition;
+mod discard;
 mod end;
 mod expiry;
 mod extension;
@@ -53,6 +54,7 @@ mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
 pub use definition::{EndKinds, Keys};
+pub use discard::Discard;
 pub use end::{Cause, Destination, Failure, LeaseTerms, Received, Source, Verdict, Window, Work};
 pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};
 pub use manage::Action;

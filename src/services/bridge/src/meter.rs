@@ -55,6 +55,8 @@ pub(crate) struct Stats {
     pub(crate) request_time: Duration,
     /// Messages that wait at the source.
     pub(crate) backlog: Option<u64>,
+    /// Its parking queue, and the length of that.
+    pub(crate) parked: Option<(String, u64)>,
     /// Whether the local source of a drained bridge may still get scheduled messages.
     pub(crate) has_scheduled: bool,
     pub(crate) in_flight: u64,
@@ -176,15 +178,15 @@ impl Meter {
         is_due
     }
 
-    /// A message has come back and is dropped. That is logged once per minute.
+    /// A message has come back and is parked. That is logged once per minute.
     pub(crate) fn note_return(&self, message_id: Option<&impl std::fmt::Debug>) {
         let mut stats = self.lock();
         if stats.return_logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             stats.return_logged_at = Some(Instant::now());
             tracing::warn!(
                 message_id = message_id.map(tracing::field::debug),
-                "dropped a message that this bridge has already forwarded; if it was republished \
-                 on purpose, remove its header x-isthmus-path"
+                "parking a message that this bridge has already forwarded; if it was republished \
+                 on purpose, redrive it"
             );
         }
     }

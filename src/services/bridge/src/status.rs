@@ -130,6 +130,10 @@ impl Bridges {
                         stats.backlog =
                             local::super_stream::backlog(&self.shared, &key, input).await;
                     }
+                    if let Ok(definition) = &definition {
+                        let broker = &self.shared.broker;
+                        stats.parked = local::parking::measure(broker, &key, definition).await;
+                    }
                     all.push(self.status(&key, &plan, &meter, &definition, &stats));
                 }
             }
@@ -198,6 +202,8 @@ impl Bridges {
             since: meter.since_ms,
             backlog: stats.backlog,
             in_flight: stats.in_flight,
+            parked: stats.parked.as_ref().map_or(0, |(_, messages)| *messages),
+            parking_queue: stats.parked.as_ref().map(|(queue, _)| queue.clone()),
             window_bytes: stats.window_bytes,
             oldest_seconds: stats.oldest.map(seconds),
             lag_seconds: stats.lag.map(seconds),

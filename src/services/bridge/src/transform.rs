@@ -14,6 +14,7 @@ pub(crate) use self::loops::PATH;
 pub(crate) use self::original::Original;
 use crate::context::Context;
 use crate::definition::{Changes, Definition, Template};
+use crate::discard::Discard;
 use crate::message::{DEDUPLICATION, Message, POSSIBLE_DUPLICATE, matches_any};
 
 /// The headers that bridges add unasked.
@@ -30,7 +31,9 @@ const OWN_ID: &str = "isthmus:";
 pub(crate) enum Fate {
     Forward,
     DeadLetter,
-    Drop,
+    /// It may be in a loop, or may have been republished on purpose.
+    Park,
+    Drop(Discard),
 }
 
 /// Prepares `message` for the destination.
@@ -38,7 +41,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     message.original = Some(Original::of(message, &cx.definition.changes));
     match prepare(cx, message) {
         // The operator expects it to arrive, and there may be no other copy.
-        Fate::Drop if message.is_redriven => {
+        Fate::Drop(_) if message.is_redriven => {
             let reason = "it was redriven, but the filter or loop detection excludes it";
             message.rejection = Some(reason.to_owned());
             Fate::DeadLetter
@@ -58,7 +61,7 @@ fn prepare(cx: &Context, message: &mut Message) -> Fate {
         |selector| !isthmus_selector::matches(selector, &message.properties, message.redelivered);
     if message.is_unwanted || !leaves_unselected && selector.as_ref().is_some_and(is_unselected) {
         cx.meter.lock().counts.filtered += 1;
-        return Fate::Drop;
+        return Fate::Drop(Discard::Filtered);
     }
     if !destination.has_typed_bodies {
         add_shape(message);

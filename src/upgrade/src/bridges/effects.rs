@@ -7,6 +7,7 @@ use isthmus_model::{SettingKind, Value};
 
 use super::UNROUTABLE;
 use super::keys::Keys;
+use crate::conversion::Origin;
 use crate::{Conversion, Flag};
 
 /// Queues by virtual host and name.
@@ -27,7 +28,7 @@ pub(super) fn queues_with_envelopes(conversion: &Conversion) -> Queues {
     queues.collect()
 }
 
-/// The effects of the flags that were disabled. `subscribed` is from [`queues_with_envelopes`].
+/// The effects of the flags that were disabled, and of new defaults. `subscribed` is from [`queues_with_envelopes`].
 pub(super) fn of(
     conversion: &Conversion,
     keys: Keys<'_>,
@@ -87,7 +88,30 @@ pub(super) fn of(
     ];
     let changed =
         |(flag, applies, detail)| (applies && conversion.was_disabled(flag)).then_some(detail);
-    effects.into_iter().filter_map(changed).collect()
+    let is_from_topic = source == "mqtt"
+        || source == "openwire"
+            && keys.text("src-address").is_some_and(|it| it.starts_with("topic"));
+    let is_old = conversion.origin != Origin::Document;
+    let of_release = [
+        (
+            destination == "lambda" && !keys.has("dest-report-batch-item-failures"),
+            "It now retries the messages that the function lists in `batchItemFailures`, instead of \
+             deleting them. Set `dest-report-batch-item-failures` to false to ignore such reports.",
+        ),
+        (
+            is_from_topic && !is_move && feeds_another_exchange(keys),
+            "It now dead-letters a message that reaches no queue, instead of dropping it. Set \
+             `unroutable` to `drop` if such messages are expected.",
+        ),
+    ];
+    let of_release = of_release.into_iter().filter(|(applies, _)| is_old && *applies);
+    effects.into_iter().filter_map(changed).chain(of_release.map(|(_, detail)| detail)).collect()
+}
+
+fn feeds_another_exchange(keys: Keys<'_>) -> bool {
+    keys.text("dest-exchange").is_some_and(|name| name != TOPIC_EXCHANGE)
+        && !keys.has("dest-topic")
+        && !keys.has(UNROUTABLE)
 }
 
 /// Whether each message goes to an MQTT topic of its own, and may be dead-lettered.

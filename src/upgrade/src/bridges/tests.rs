@@ -26,7 +26,8 @@ fn shovel(more: Json) -> Json {
 }
 
 fn lambda(more: Json) -> Json {
-    merged(json!({ "src-queue": "q", "dest-protocol": "lambda", "dest-uri": "arn" }), more)
+    let ends = json!({ "src-queue": "q", "dest-protocol": "lambda", "dest-uri": "arn" });
+    merged(merged(ends, json!({ "dest-report-batch-item-failures": true })), more)
 }
 
 fn with_bridge(disabled: &[Flag], keys: Json) -> Conversion {
@@ -124,6 +125,18 @@ fn a_lambda_consumer_of_the_configuration_file_is_only_named() {
     let [notice] = conversion.notices() else { panic!("{:?}", conversion.notices()) };
     assert_eq!((notice.action, &*notice.object), (Action::Review, "bridge 'plain' in vhost '/'"));
     assert_eq!(conversion.changes().count(), 0);
+}
+
+#[test]
+fn bridges_that_keep_what_they_used_to_drop_are_named() {
+    let actions = |keys| converted(with_bridge(&[], keys), UNROUTABLE).1;
+    let mqtt = |more| merged(json!({ "src-protocol": "mqtt", "dest-exchange": "jobs" }), more);
+    for keys in [lambda(json!({ "dest-report-batch-item-failures": null })), mqtt(json!({}))] {
+        assert_eq!(actions(keys), [Action::Review]);
+    }
+    for more in [json!({ "dest-exchange": "amq.topic" }), json!({ "unroutable": "drop" })] {
+        assert_eq!(actions(mqtt(more)), []);
+    }
 }
 
 #[test]

@@ -76,6 +76,10 @@ def broker(
         patch.setenv("AWS_SECRET_ACCESS_KEY", "test")
         with Broker(tmp_path_factory.mktemp("sns") / "data", settings) as started:
             yield started
+            # No test on this broker asks for discarding, so these must all have been parked.
+            metrics = started.get("/metrics")[1]
+            for reason in ("rejected", "retries_exhausted", "queue_full", "endpoint_disabled"):
+                assert f'sns_notifications_discarded_total{{reason="{reason}"}} 0\n' in metrics
             assert started.stop() == 0, started.log()
 
 

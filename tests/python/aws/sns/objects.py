@@ -99,6 +99,12 @@ def sns_and_sqs(broker: Broker) -> list[BaseClient]:
     return [connect(f"http://{address}", service=service) for service in ("sns", "sqs")]
 
 
+def discard_undeliverable(broker: Broker) -> None:
+    """Asks for discarding what SNS would park."""
+    policy = {"pattern": r"^amq\.parked\.amq\.sns\.", "definition": {"undeliverable": "discard"}}
+    assert api(broker, "PUT", "policies/%2F/discard", policy)[0] < 300
+
+
 def retries(count: int, delay_s: int = 1, at_once: int = 0) -> dict:
     policy = {"numRetries": count, "numNoDelayRetries": at_once}
     return {"healthyRetryPolicy": policy | {"minDelayTarget": delay_s, "maxDelayTarget": delay_s}}

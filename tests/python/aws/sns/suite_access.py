@@ -112,8 +112,8 @@ def test_the_outbox_of_a_deleted_user_is_bounded(
         for _ in range(1_200):
             channel.basic_publish("amq.topic", topic.name, "x" * 250_000)
     fitting = (256 << 20) // 250_000
-    eventually(lambda: topic.status(broker)["dropped"] >= 1_200 - fitting, 2 * HELD_S + 10)
-    eventually(lambda: (now := topic.status(broker))["waiting"] + now["dropped"] == 1_200)
+    eventually(lambda: topic.status(broker)["parked"] >= 1_200 - fitting, 2 * HELD_S + 10)
+    eventually(lambda: (now := topic.status(broker))["waiting"] + now["parked"] == 1_200)
     assert topic.status(broker)["waiting"] > fitting - 70
     sns.delete_topic(TopicArn=topic.arn)
 

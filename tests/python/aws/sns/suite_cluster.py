@@ -15,7 +15,7 @@ from helpers import eventually
 from test_mqtt import api
 from wire import connect, refused
 
-from .objects import Queue, Topic, retries
+from .objects import Queue, Topic, discard_undeliverable, retries
 from .servers import Hook, Request
 
 
@@ -77,6 +77,7 @@ def test_the_next_leader_reports_dropped_messages(cluster: Cluster, hook: Hook) 
         drops = [each for each in findings if each["kind"] == "sns_dropped"]
         return [(each["severity"], each["reason"].split(" Last error")[0]) for each in drops]
 
+    discard_undeliverable(cluster.leader())
     topic = Topic(clients(cluster.leader())[0])
     topic.hook(hook)
     hook.answer = lambda _: 404
@@ -91,6 +92,20 @@ def test_the_next_leader_reports_dropped_messages(cluster: Cluster, hook: Hook) 
     eventually(lambda: "3 messages were" in str(reported()), 20)
     topic.publish("a")
     eventually(lambda: topic.status(cluster.leader())["dropped"] == 4)
+
+
+def test_the_next_leader_redrives_parked_messages(cluster: Cluster, hook: Hook) -> None:
+    topic = Topic(clients(cluster.standby())[0])
+    topic.hook(hook)
+    hook.answer = lambda _: 404
+    topic.publish("a")
+    hook.next()
+    eventually(lambda: (now := topic.status(cluster.leader()))["parked"] - now["waiting"] == 1)
+    cluster.transfer()
+    hook.answer = lambda _: 200
+    act = f"queues/%2F/{topic.status(cluster.leader())['parking_queue']}/messages/act"
+    assert api(cluster.standby(), "POST", act, {"do": "return", "all": True})[1]["done"] == 1
+    assert hook.next().json["Message"] == "a"
 
 
 def test_a_fifo_topic_keeps_order_and_repeats_nothing(cluster: Cluster) -> None:

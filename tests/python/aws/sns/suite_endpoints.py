@@ -153,7 +153,7 @@ def test_a_name_that_changes_its_address(tmp_path: Path, hook: Hook) -> None:
         assert hook.next().headers["host"] == f"hook.test:{hook.port}"
         hosts.write_text("127.0.0.2 hook.test\n")
         topic.publish("none is")
-        eventually(lambda: topic.status(broker)["dropped"] == 1)
+        eventually(lambda: topic.status(broker)["parked"] == 1)
         assert inside.received.empty()
 
 
@@ -216,10 +216,10 @@ def test_mail_is_retried_while_the_relay_refuses_the_broker(broker, topic, relay
         (b"RCPT", "554 5.7.1 Relay access denied"),
         (b"RCPT", "550 5.1.1 mailbox closed"),
     ]:
-        assert topic.status(broker)["dropped"] == 0
+        assert topic.status(broker)["parked"] == 0
         monkeypatch.setattr(relay, "refusals", {command: reply.encode()})
         topic.publish(reply[:3])
         eventually(lambda reply=reply: reply[4:] in str(topic.status(broker)["problem"]))
     relay.refusals = {}
     assert sorted(relay.next().get_content()[:3] for _ in range(3)) == ["550", "554", "554"]
-    assert topic.status(broker)["dropped"] == 1
+    assert topic.status(broker)["parked"] == 1

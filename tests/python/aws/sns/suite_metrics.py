@@ -88,7 +88,7 @@ def test_topics_count_what_becomes_of_their_messages(
         "filtered_out_total": 1,
         "delivery_failures_total": 4,
         "dead_lettered_total": 2,
-        "dropped_total": 2,
+        "dropped_total": 0,
     }
 
     def counts() -> dict[str, float]:

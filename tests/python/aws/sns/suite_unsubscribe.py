@@ -10,7 +10,7 @@ from helpers import eventually
 from iam import make_user
 from test_mqtt import api
 
-from .objects import Queue, Topic, fetch, retries, sns_and_sqs
+from .objects import Queue, Topic, discard_undeliverable, fetch, retries, sns_and_sqs
 
 
 def discarded(broker, reason):
@@ -79,12 +79,15 @@ def test_the_backlog_of_a_web_hook_is_given_up(broker, sqs, topic, hook, end, ha
 
 
 @pytest.mark.parametrize(("status", "reason"), [(404, "rejected"), (503, "retries_exhausted")])
-def test_discards_are_counted_by_reason(broker, topic, hook, status, reason):
-    before = discarded(broker, reason)
-    topic.hook(hook, DeliveryPolicy=retries(0))
-    hook.answer = lambda _: status
-    topic.publish("a")
-    eventually(lambda: discarded(broker, reason) == before + 1)
+def test_requested_discards_are_counted_by_reason(tmp_path, hook, status, reason):
+    with Broker(tmp_path / "data", {"aws.sns.targets": "127.0.0.1"}) as broker:
+        discard_undeliverable(broker)
+        topic = Topic(sns_and_sqs(broker)[0])
+        topic.hook(hook, DeliveryPolicy=retries(0))
+        hook.answer = lambda _: status
+        topic.publish("a")
+        eventually(lambda: discarded(broker, reason) == 1)
+        assert topic.status(broker)["parking_queue"] is None
 
 
 def reported_drops(broker, topic):

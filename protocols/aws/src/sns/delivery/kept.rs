@@ -24,7 +24,7 @@ const MEASURE_EVERY_MS: u64 = 1_000;
 pub(in crate::sns) struct Kept {
     messages_max: u64,
     bytes_max: u64,
-    /// Messages that are still to be dropped.
+    /// Messages that are still to be parked.
     excess: u64,
     measured_ms: u64,
 }
@@ -63,7 +63,7 @@ pub(super) async fn review(shared: &Shared, of: &Subscription) -> Result<(), Com
     Ok(())
 }
 
-/// Why a message is kept no longer, if so. The caller must then drop it.
+/// Why a message is kept no longer, if so. The caller must then park it.
 pub(super) fn limit(of: &Subscription, entry: &Entry) -> Option<(Discard, &'static str)> {
     let mut status = of.status.lock();
     if let Some(kept) = status.kept.as_mut().filter(|kept| kept.excess > 0) {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::topology::is_service_queue;
+use isthmus_model::internal::ERROR_HEADER;
 use isthmus_model::{
-    Annotations, Batch, BatchAnnotations, Death, DeathReason, EnqueueOptions, Identity, NO_TTL,
-    RecordFlags, Table, Time, TtlMs, Value,
+    Annotations, Batch, BatchAnnotations, Death, EnqueueOptions, Identity, NO_TTL, RecordFlags,
+    Table, TtlMs, Value,
 };
 use isthmus_notify::Failure;
 
@@ -17,10 +17,7 @@ use crate::common::queue::{Queue, refusal};
 use crate::common::throttle::retry_while_throttled;
 use crate::sns::notification::{Addressing, Notification};
 use crate::sns::subscription::{Protocol, queue_of};
-use crate::sns::{routing, service_client};
-
-/// The header with the reason for a dead letter.
-const ERROR: &str = "x-isthmus-error";
+use crate::sns::{parking, routing, service_client};
 
 impl Courier {
     /// Stores `entries` in the queue `arn`, in their order. Dead letters get their `failure` in a header.
@@ -50,7 +47,7 @@ impl Courier {
                 "the queue {name} takes one message at a time"
             )));
         }
-        let reason = failure.map(|why| (ERROR.to_owned(), Value::String(why.to_string())));
+        let reason = failure.map(|why| (ERROR_HEADER.to_owned(), Value::String(why.to_string())));
         let headers = Table(reason.into_iter().collect());
         let parts: Vec<_> =
             entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
@@ -95,17 +92,8 @@ impl Courier {
 
     /// The death by which a redrive returns a notification to this subscription's outbox.
     fn death(&self, entry: &Entry) -> Option<Death> {
-        let Entry(run) = entry;
-        let record = &run.batch.records[run.record as usize];
-        entry.is_from(&self.topic).then(|| Death {
-            queue: self.subscription.outbox().into(),
-            reason: DeathReason::Rejected,
-            count: entry.redrives() + 1,
-            first_at: Time::from_millis(self.shared.env.now_ms()),
-            exchange: run.batch.exchange(record).into(),
-            routing_keys: vec![run.batch.routing_key(record).into()],
-            original_ttl_ms: None,
-        })
+        let outbox = self.subscription.outbox();
+        entry.is_from(&self.topic).then(|| parking::death(&self.shared, &outbox, &entry.0))
     }
 
     fn options(
@@ -117,7 +105,7 @@ impl Courier {
         let subscription = &self.subscription;
         // The topic has dropped duplicates. This key drops only a repetition of this delivery, and a
         // new replay or a redrive is none.
-        let redrives = Some(entry.redrives()).filter(|count| *count > 0);
+        let redrives = Some(parking::redrives(&entry.0)).filter(|count| *count > 0);
         let identity = (self.topic.is_fifo() || queue.is_fifo).then(|| Identity {
             key: [
                 subscription.id().as_bytes(),
@@ -158,12 +146,7 @@ impl Courier {
                 self.subscription.protocol,
                 to,
             )?);
-            let mut before = run.annotations.as_deref().cloned().unwrap_or_default();
-            if entry.redrives() > 0 {
-                before.deaths.retain(|earlier| !is_service_queue(&earlier.queue));
-                before.headers.0.retain(|(name, _)| name != ERROR);
-                before.redriven_at = None;
-            }
+            let mut before = parking::without_redrive(run);
             before.deaths.splice(..0, death(entry));
             before.headers.merge(headers);
             marks.push(Arc::new(Annotations { mark, ..before }));

@@ -97,7 +97,7 @@ pub(super) async fn report(
         body["MessageId"] = message_id.into();
     }
     if let Err(error) = publish(shared, application, topic, body.to_string()).await {
-        shared.counts.discard(Discard::Rejected, 1);
+        shared.counts.discard(Discard::EventRefused, 1);
         let (application, reason) = (&application.arn, &*error.message);
         tracing::warn!(
             application,

@@ -21,8 +21,9 @@ use super::{QUEUE_PREFIX, Recipient, settings};
 use crate::common::head::{Field, uuid};
 use crate::common::shared::Shared;
 use crate::common::stats::{Discard, add};
-use crate::sns::delivery::{self, Entry, LOG_EVERY_S};
+use crate::sns::delivery::{self, Entry, HELD_MS, LOG_EVERY_S};
 use crate::sns::notification::Notification;
+use crate::sns::parking::{self, Fate};
 use crate::sns::{apply, own_queue, service_client};
 
 /// How often tasks that have ended, and deleted applications, are looked for.
@@ -247,7 +248,18 @@ impl Courier {
             }
             reason = Discard::RetriesExhausted;
         }
-        self.report(&to, &failure, "dropped the message");
+        let why = (reason, &*failure.to_string());
+        match parking::park(shared, &self.client, &self.place.1, run, why).await {
+            Ok(Fate::Parked) => self.report(&to, &failure, "parked the message"),
+            Ok(Fate::Unwanted) => {
+                self.report(&to, &failure, "dropped the message");
+                shared.counts.discard(reason, 1);
+            }
+            Err(error) => {
+                self.report(&to, &failure, &format!("retrying (parking: {})", error.message));
+                return LeaseEnd::VisibleAfter(HELD_MS);
+            }
+        }
         if let Recipient::Device(arn) = &to
             && let Some(application) = Application::find(&settings(shared), vhost, &arn.application)
         {
@@ -256,7 +268,6 @@ impl Courier {
             let event = Event::DeliveryFailure;
             events::report(shared, &application, &arn.endpoint_id, event, Some(report)).await;
         }
-        shared.counts.discard(reason, 1);
         LeaseEnd::Delete
     }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use isthmus_model::stream::{NAME_BYTES_MAX, NAMES_MAX, StreamOptions};
 use isthmus_model::{Batch, CommandError, IdMap, LeaseEpoch, QueueDef, QueueId, Sequence, Time};
 
-use self::retention::Trimming;
+use self::retention::{Hold, Trimming};
 use super::consumers::Consumers;
 use super::queues::{Queue, QueueEffect, Queues};
 use super::sessions::Sessions;
@@ -61,8 +61,7 @@ pub(crate) struct Stream {
     trimming: Trimming,
     /// The next trim removes the messages before it.
     released: Sequence,
-    /// The name of the stored offset that retention never passes.
-    kept_for: Option<Box<str>>,
+    hold: Hold,
     /// Counts since the term began; see [`StreamStatus`].
     trimmed: u64,
     missed: u64,
@@ -81,7 +80,8 @@ pub(crate) struct StreamManager<'a> {
 impl Stream {
     /// An empty stream.
     pub(crate) fn new(def: &QueueDef) -> Stream {
-        let options = StreamOptions::of(&def.arguments);
+        let hold = Hold::of(def);
+        let options = hold.limits(StreamOptions::of(&def.arguments));
         Stream {
             options,
             layout: Layout::of(&options),
@@ -98,7 +98,7 @@ impl Stream {
             named: BTreeMap::new(),
             trimming: Trimming::Idle,
             released: 0,
-            kept_for: retention::kept_for(&def.name),
+            hold,
             trimmed: 0,
             missed: 0,
             open_publishers: 0,
@@ -120,7 +120,7 @@ impl Stream {
     }
 
     pub(crate) fn apply_policies(&mut self, policies: &Effective, def: &QueueDef) {
-        self.options = policies.stream_options(def, self.control.age_ms_max);
+        self.options = self.hold.limits(policies.stream_options(def, self.control.age_ms_max));
     }
 
     /// How many messages it holds, and their bytes.

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use isthmus_model::internal::{KEPT_STREAMS, firehose_buffer};
+use isthmus_model::internal::{
+    BRIDGE_BUFFER, BRIDGE_BUFFER_BYTES, KEPT_STREAMS, QUERY_INPUT_PREFIX, QUERY_OFFSET_PREFIX,
+    firehose_buffer,
+};
 use isthmus_model::shards::ShardMap;
-use isthmus_model::stream::sequence_of;
-use isthmus_model::{Destination, Sequence, SettingKey, SettingKind, Time, Value};
+use isthmus_model::stream::{StreamOptions, sequence_of};
+use isthmus_model::{Destination, QueueDef, Sequence, SettingKey, SettingKind, Time, Value};
 
 use super::deliver::Held;
 use super::{Stream, StreamManager, log_change};
@@ -37,11 +40,43 @@ pub(super) enum Trimming {
     Busy,
 }
 
-/// Firehose's buffer keeps undelivered records. That follows from its name, because a leader enforces
-/// retention before a service could change the buffers of an earlier release.
-pub(super) fn kept_for(stream: &str) -> Option<Box<str>> {
-    let name = stream.strip_prefix(&*firehose_buffer(""))?;
-    Some(format!("{FIREHOSE_OFFSET_PREFIX}{name}").into())
+/// How a service's buffer keeps unread messages from a retention that no user has set. That follows
+/// from its declaration, because a leader enforces retention before a service could change the buffers
+/// of an earlier release.
+#[derive(Debug)]
+pub(super) enum Hold {
+    Nothing,
+    /// Only what the query has released is removed.
+    QueryInput,
+    /// Retention passes neither this offset of the delivery stream, nor those of queries.
+    Firehose(Box<str>),
+    /// The default size limit does not pass this offset of the bridge.
+    Bridge(Box<str>),
+}
+
+impl Hold {
+    pub(super) fn of(def: &QueueDef) -> Hold {
+        let name = &*def.name;
+        if let Some(delivery_stream) = name.strip_prefix(&*firehose_buffer("")) {
+            Hold::Firehose(format!("{FIREHOSE_OFFSET_PREFIX}{delivery_stream}").into())
+        } else if name.starts_with(QUERY_INPUT_PREFIX) {
+            Hold::QueryInput
+        } else if name.starts_with("bridge.")
+            && def.arguments.get(BRIDGE_BUFFER) != Some(&Value::Bool(false))
+        {
+            Hold::Bridge(name.into())
+        } else {
+            Hold::Nothing
+        }
+    }
+
+    /// The settings in effect. Releases before 0.6 declared the buffers of queries with limits.
+    pub(super) fn limits(&self, options: StreamOptions) -> StreamOptions {
+        match self {
+            Hold::QueryInput => StreamOptions { age_ms_max: None, bytes_max: None, ..options },
+            Hold::Nothing | Hold::Firehose(_) | Hold::Bridge(_) => options,
+        }
+    }
 }
 
 /// Whether a service has suspended the retention of a stream, or of its super stream.
@@ -70,8 +105,21 @@ fn is_kept(ledger: &Ledger, held: Held<'_>) -> bool {
 impl Stream {
     /// The first message that retention must keep.
     fn trim_limit(&self) -> Sequence {
-        let Some(name) = self.kept_for.as_deref() else { return Sequence::MAX };
-        sequence_of(self.offsets.get(name).copied().unwrap_or(0))
+        let Hold::Firehose(name) = &self.hold else { return Sequence::MAX };
+        let queries = self.offsets.iter().filter(|(name, _)| name.starts_with(QUERY_OFFSET_PREFIX));
+        let own = self.offsets.get(&**name).copied().unwrap_or(0);
+        sequence_of(queries.map(|(_, next)| *next).fold(own, u64::min))
+    }
+
+    /// The first message that its size limit must keep.
+    fn size_limit(&self) -> Sequence {
+        let is_default = self.options.bytes_max == Some(BRIDGE_BUFFER_BYTES.unsigned_abs());
+        match &self.hold {
+            Hold::Bridge(name) if is_default => {
+                self.offsets.get(&**name).map_or(Sequence::MAX, |next| sequence_of(*next))
+            }
+            _ => self.trim_limit(),
+        }
     }
 
     /// A trim is committed.
@@ -89,16 +137,18 @@ impl StreamManager<'_> {
             // The stream is served again when the offset is set.
             return;
         }
-        let is_too_large = options.bytes_max.is_some_and(|max| stream.bytes > max + max / SLACK);
+        let size_limit = stream.size_limit();
+        let is_too_large = size_limit > stream.first
+            && options.bytes_max.is_some_and(|max| stream.bytes > max + max / SLACK);
         let is_due = is_too_large || stream.released > stream.first;
         if is_due && matches!(stream.trimming, Trimming::Idle) {
             stream.trimming = Trimming::Waiting { until: now + GRACE, bytes: held.stream.bytes };
         }
-        let (due, bytes) = match (stream.trimming, options.age_ms_max) {
-            (Trimming::Waiting { until, bytes }, _) => (until, bytes),
+        let (due, bytes, limit) = match (stream.trimming, options.age_ms_max) {
+            (Trimming::Waiting { until, bytes }, _) => (until, bytes, size_limit),
             (Trimming::Idle, Some(age)) if stream.first < stream.next => {
                 let slack = (age / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX);
-                (Time::from_millis(age.saturating_add(held.stream.first_ms + slack)), 0)
+                (Time::from_millis(age.saturating_add(held.stream.first_ms + slack)), 0, limit)
             }
             _ => return,
         };
@@ -143,5 +193,27 @@ impl StreamManager<'_> {
                 self.queues.mark_dirty(held.id);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_size_of_its_own_buffer_waits_for_a_bridge() {
+        let limit = |name: &str, bytes: i64, mark: Option<bool>| {
+            let mut def = QueueDef::stream(name.into());
+            def.arguments.0.push(("x-max-length-bytes".to_owned(), Value::Int(bytes)));
+            def.arguments.0.extend(mark.map(|it| (BRIDGE_BUFFER.to_owned(), Value::Bool(it))));
+            let mut stream = Stream::new(&def);
+            crate::stream::set_name(&mut stream.offsets, &"bridge.b".into(), Some(7));
+            assert_eq!(stream.trim_limit(), Sequence::MAX, "an age is always a user's");
+            stream.size_limit()
+        };
+        assert_eq!(limit("bridge.b", BRIDGE_BUFFER_BYTES, None), sequence_of(7));
+        assert_eq!(limit("bridge.b", BRIDGE_BUFFER_BYTES, Some(false)), Sequence::MAX);
+        assert_eq!(limit("bridge.b", 1 << 20, None), Sequence::MAX);
+        assert_eq!(limit("events", BRIDGE_BUFFER_BYTES, None), Sequence::MAX);
     }
 }

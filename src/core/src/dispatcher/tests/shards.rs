@@ -276,13 +276,34 @@ fn the_buffer_of_firehose_keeps_undelivered_records() {
             (StreamOp::Describe, 0),
             (StreamOp::ResetOffset("firehose:x".into(), Some(2)), 2),
             (StreamOp::Release(3), 2),
-            (StreamOp::ResetOffset("firehose:x".into(), Some(3)), 3),
+            (StreamOp::ResetOffset("query:q".into(), Some(2)), 2),
+            (StreamOp::ResetOffset("firehose:x".into(), Some(3)), 2),
+            (StreamOp::ResetOffset("query:q".into(), None), 3),
         ] {
             rig.op(BUFFER, op).unwrap();
             rig.advance_ms(60_000);
             rig.run();
             assert_eq!(rig.described(BUFFER).first, first);
         }
+    }
+}
+
+#[test]
+fn the_buffer_of_a_query_keeps_unread_messages_beyond_the_limits_of_earlier_releases() {
+    const BUFFER: &str = "amq.stream.query.input.1.q";
+    let (mut rig, mut def) = (Rig::new(), QueueDef::stream(BUFFER.into()));
+    def.arguments.0.push(("x-max-age".to_owned(), Value::String("1s".to_owned())));
+    def.arguments.0.push(("x-max-length-bytes".to_owned(), Value::Int(1)));
+    rig.open("p");
+    rig.topology("p", TopologyChange::DeclareOwnQueue(def));
+    let batch = batch(["a", "b", "c"].map(|body| durable("", body)));
+    rig.op(BUFFER, StreamOp::Append { batch, publisher: None }).unwrap();
+    rig.take_over();
+    for (op, first) in [(StreamOp::Describe, 0), (StreamOp::Release(2), 2)] {
+        rig.op(BUFFER, op).unwrap();
+        rig.advance_ms(60_000);
+        rig.run();
+        assert_eq!(rig.described(BUFFER).first, first);
     }
 }
 

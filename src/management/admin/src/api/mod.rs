@@ -20,6 +20,7 @@ mod jolokia;
 pub(crate) mod object_metrics;
 mod openapi;
 pub(crate) mod pages;
+mod parked_by_services;
 pub(crate) mod request;
 pub(crate) mod routes;
 pub(crate) mod search;

@@ -15,6 +15,17 @@ const TIMEOUT: &str = "dest-function-timeout";
 const RECEIVES_MAX: &str = "dest-max-receive-count";
 
 const EVENT_FORMAT: &str = "dest-event-format";
+const REPORTS: &str = "dest-report-batch-item-failures";
+
+/// Which responses are read as a report of failed messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reports {
+    /// Those with `batchItemFailures`. A function that knows nothing of reports may return anything.
+    IfPresent,
+    /// All, as with AWS's `ReportBatchItemFailures`.
+    Always,
+    Never,
+}
 
 /// The event source that a function is written for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,8 +79,7 @@ pub(crate) struct Invoking {
     pub(crate) batching_window: Duration,
     pub(crate) concurrency: usize,
     pub(crate) function_timeout: Duration,
-    /// Whether responses are read for `batchItemFailures`.
-    pub(crate) reports_failures: bool,
+    pub(crate) reports: Reports,
     /// These two default to the source queue's.
     pub(crate) retry_delay: Option<Duration>,
     pub(crate) receives_max: Option<u32>,
@@ -98,7 +108,11 @@ impl Invoking {
             batching_window: seconds("dest-batching-window", 0..=300)?.unwrap_or_default(),
             concurrency: keys.number("dest-max-concurrency", 1..=1_000)?.unwrap_or(10) as usize,
             function_timeout: function_timeout.unwrap_or(FUNCTION_TIMEOUT),
-            reports_failures: keys.flag("dest-report-batch-item-failures")?,
+            reports: match keys.get(REPORTS) {
+                None => Reports::IfPresent,
+                Some(_) if keys.flag(REPORTS)? => Reports::Always,
+                Some(_) => Reports::Never,
+            },
             retry_delay: seconds("dest-retry-delay", 0..=43_200)?,
             receives_max: read_receives_max(keys)?,
             sending: Sending::read(&Keys::new(&Table::default(), Spelling::Parameter), service)?,

@@ -29,13 +29,14 @@ use self::capabilities::{DestinationCapabilities, SourceCapabilities};
 pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
-pub(crate) use self::lambda::{EventFormat, Invoking};
+pub(crate) use self::lambda::{EventFormat, Invoking, Reports};
 use self::migration::Migration;
 pub(crate) use self::openwire::JmsSource;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{AMQP, HTTP, OPENWIRE, Password, Uri};
+use crate::discard::Discard;
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
 pub(crate) use isthmus_model::stream::declares_stream;
@@ -59,6 +60,8 @@ pub(crate) struct Definition {
     pub(crate) changes: Changes,
     /// The limit of loop detection; 0 switches it off.
     pub(crate) hops: usize,
+    /// Whether a user has chosen that limit.
+    pub(crate) sets_hops: bool,
     pub(crate) unroutable: Unroutable,
     /// Whether it takes messages from SQS to a topic for each recipient, and may dead-letter them.
     pub(crate) addresses_devices: bool,
@@ -159,7 +162,7 @@ pub(crate) enum Order {
 pub(crate) enum Unroutable {
     Hold,
     DeadLetter,
-    Drop,
+    Drop(Discard),
 }
 
 /// What is changed in each message.

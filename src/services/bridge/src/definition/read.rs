@@ -24,6 +24,7 @@ use super::{
     Output, Partitioning, Place, Polling, Queue, Receiving, Sending, Service, SuperStream,
     Template, Unroutable, Uri,
 };
+use crate::discard::Discard;
 use crate::message::hash;
 use crate::pump::Goal;
 use crate::transform::set_property;
@@ -105,6 +106,18 @@ impl Definition {
     }
 }
 
+/// Whether a topic's messages go to a topic again, where having no subscribers is no error.
+fn is_topic(output: &Output, changes: &Changes) -> bool {
+    match output {
+        Output::Amqp10(_, address) => crate::amqp10::source::topic_of(address).is_some(),
+        _ => {
+            changes.exchange.is_none()
+                || changes.has_topic
+                || changes.fixed_exchange() == Some(TOPIC_EXCHANGE)
+        }
+    }
+}
+
 impl Reader<'_> {
     fn definition(&mut self, kinds: &EndKinds) -> Result<Definition, String> {
         let input = (self.kind("src", kinds)?.source)(self)?;
@@ -138,17 +151,21 @@ impl Reader<'_> {
         let policies = [
             ("hold", Unroutable::Hold),
             ("dead-letter", Unroutable::DeadLetter),
-            ("drop", Unroutable::Drop),
+            ("drop", Unroutable::Drop(Discard::Unroutable)),
         ];
-        // In MQTT and JMS, a message without subscribers is no error.
         let usual_policy = match input {
             Input::Mqtt(..) | Input::OpenWire(_, JmsSource::Topic(_))
                 if keys.text("dest-queue")?.is_none() =>
             {
-                Unroutable::Drop
+                // Waiting for one topic would hold up all others.
+                match migration.is_some() || is_topic(&output, &changes) {
+                    true => Unroutable::Drop(Discard::NoSubscribers),
+                    false => Unroutable::DeadLetter,
+                }
             }
             _ => Unroutable::Hold,
         };
+        let hops = keys.number("hops", 0..=255)?;
         let unroutable = keys.word("unroutable", &policies)?;
         let addresses_devices = matches!((&input, &output), (Input::Sqs(..), Output::Local(..)))
             && matches!(unroutable, None | Some(Unroutable::DeadLetter))
@@ -174,7 +191,8 @@ impl Reader<'_> {
             leaves_unselected,
             selector,
             changes,
-            hops: keys.number("hops", 0..=255)?.unwrap_or(usual_hops) as usize,
+            hops: hops.unwrap_or(usual_hops) as usize,
+            sets_hops: hops.is_some(),
             unroutable: unroutable.unwrap_or(usual_policy),
             addresses_devices,
             adds_topic,
@@ -436,6 +454,8 @@ impl Reader<'_> {
                         Value::String("reject-publish".to_owned()),
                     ));
                     limits.0.push((BRIDGE_BUFFER.to_owned(), Value::Bool(true)));
+                } else if is_local && queue.arguments.get("x-max-length-bytes").is_some() {
+                    limits.0.push((BRIDGE_BUFFER.to_owned(), Value::Bool(false)));
                 }
                 limits.merge(&queue.arguments);
                 queue.arguments = limits;

@@ -25,7 +25,7 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
     let mut reason = String::new();
     for message in &mut messages {
         reason = message.rejection.take().unwrap_or_default();
-        make_dead_letter(&cx, message, &reason, &source);
+        make_dead_letter(&cx, message, &reason, &source, &name);
     }
     let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
     let (mut left, mut backoff) = (messages.iter().collect(), Backoff::default());
@@ -40,7 +40,14 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
     messages.iter().map(|message| message.receipt).collect()
 }
 
-fn make_dead_letter(cx: &Context, message: &mut Message, reason: &str, source: &Arc<str>) {
+/// Prepares `message` for `queue`, from which a redrive returns it to `source`.
+pub(super) fn make_dead_letter(
+    cx: &Context,
+    message: &mut Message,
+    reason: &str,
+    source: &Arc<str>,
+    queue: &str,
+) {
     // It goes back as it came, because its headers are the only record of its destination.
     if reason == redriven::UNKNOWN_ADDRESS {
         message.properties.durable = true;
@@ -53,14 +60,13 @@ fn make_dead_letter(cx: &Context, message: &mut Message, reason: &str, source: &
     for (name, value) in BRIDGE_HEADERS.into_iter().zip(values) {
         message.set_header(name, Value::String(value));
     }
-    let queue = cx.definition.dead_letter_queue.clone();
     let death = Death {
         queue: Arc::clone(source),
         reason: DeathReason::Rejected,
         count: 1,
         first_at: Time::from_millis(cx.env().now_ms()),
         exchange: std::mem::take(&mut message.exchange).into(),
-        routing_keys: vec![std::mem::replace(&mut message.routing_key, queue).into()],
+        routing_keys: vec![std::mem::replace(&mut message.routing_key, queue.to_owned()).into()],
         original_ttl_ms: None,
     };
     let mut annotations = message.annotations.take().map(Arc::unwrap_or_clone).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 pub(crate) mod dead_letters;
 pub(crate) mod destination;
+pub(crate) mod parking;
 mod redriven;
 pub(crate) mod scheduled;
 pub(crate) mod source;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_broker::redrive::{BRIDGE_HEADERS, DeadLetterSources};
 use isthmus_broker::{Broker, Leader};
-use isthmus_model::internal::BRIDGE_RETRY_PREFIX;
+use isthmus_model::internal::{BRIDGE_RETRY_PREFIX, parked_from};
 use isthmus_model::{Annotations, Delivery, Table, Value};
 
 use super::source::convert;
@@ -54,7 +54,8 @@ impl DeadLetterSources for Bridges {
             let mut queues = Vec::new();
             for (key, plan) in self.shared.plans().iter().filter(|(key, _)| *key.vhost == *vhost) {
                 if let Ok(definition) = self.shared.config.read(vhost, &key.name, &plan.value)
-                    && definition.dead_letter_queue == queue
+                    && (definition.dead_letter_queue == queue
+                        || parked_from(queue) == Some(&retry_queue(&key.name)))
                 {
                     queues.push(return_queue(&self.shared.broker, key, &definition).await);
                 }
@@ -85,6 +86,8 @@ pub(super) fn restore(cx: &Context, queue: &str, delivery: &Delivery, message: &
     if !(has_returned || was_moved) || message.properties.headers.get(BRIDGE_HEADERS[0]).is_none() {
         return;
     }
+    let reason = message.properties.headers.get(BRIDGE_HEADERS[0]).and_then(Value::as_str);
+    let is_suspect = reason.is_some_and(|reason| reason.starts_with(loops::SUSPECTED));
     if deaths.len() == 1 {
         // That death was recorded only for the redrive, and would replace the message's own `x-death`.
         let stored = Delivery { annotations: None, ..delivery.clone() };
@@ -98,6 +101,10 @@ pub(super) fn restore(cx: &Context, queue: &str, delivery: &Delivery, message: &
         return;
     }
     add_shard_record(cx, annotations, message);
+    if is_suspect {
+        // The operator has decided that it is in no loop.
+        message.remove_headers(|name| name == loops::PATH);
+    }
     message.remove_headers(|name| {
         BRIDGE_HEADERS.contains(&name) || [SHARD_ID, SEQUENCE_NUMBER, ARRIVED_AT].contains(&name)
     });

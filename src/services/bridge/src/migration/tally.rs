@@ -14,6 +14,7 @@ use isthmus_broker::{Answer, Client, Unrestricted};
 use isthmus_model::{CommandError, Note};
 
 use crate::context::Context;
+use crate::discard::Discard;
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::local;
 use crate::message::{Id, Message, POSSIBLE_DUPLICATE, Receipt};
@@ -207,8 +208,10 @@ impl Source for Tallied {
     }
 
     /// An echo, or a message for a topic without subscribers, is not counted.
-    fn note_dropped(&mut self, message: &Message) {
-        self.held.remove(&message.receipt.tag);
+    fn note_dropped(&mut self, message: &Message, reason: Discard) {
+        if reason != Discard::Expired {
+            self.held.remove(&message.receipt.tag);
+        }
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {

@@ -31,9 +31,10 @@ use self::sending::{Sent, send};
 use crate::backoff;
 use crate::context::Context;
 use crate::definition::{Definition, Order};
+use crate::discard::Discard;
 use crate::end::{Destination, Failure, Received, Source};
 use crate::lanes::{Closed, Lanes};
-use crate::local::dead_letters;
+use crate::local::{dead_letters, parking};
 use crate::message::{Id, Message, Receipt};
 use crate::meter::{Part, State};
 use crate::open::open_destination;
@@ -79,6 +80,7 @@ enum Done {
     Opened(Result<Box<dyn Destination>, Failure>),
     Sent(Sent),
     DeadLettered(Vec<Receipt>),
+    Parked(parking::Outcome, Vec<Message>),
 }
 
 /// What the pump remembers of an unsettled message.
@@ -100,9 +102,12 @@ pub(crate) struct Pump<'g> {
     jobs: FuturesUnordered<BoxFuture<'static, Done>>,
     is_opening: bool,
     batches: usize,
+    /// Whether messages are being dead-lettered or parked.
     is_dead_lettering: bool,
     lanes: Lanes,
     rejected: Vec<Message>,
+    /// Those that may be in a loop.
+    suspected: Vec<Message>,
     delayed: redrive::Delayed,
     function_health: FunctionHealth,
     /// By their tags.
@@ -146,6 +151,7 @@ impl<'g> Pump<'g> {
             delayed: redrive::Delayed::new(),
             function_health: FunctionHealth::default(),
             rejected: Vec::new(),
+            suspected: Vec::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
             confirmed: Vec::new(),
@@ -286,8 +292,9 @@ impl<'g> Pump<'g> {
             match transform::apply(&self.cx, &mut message) {
                 Fate::Forward => self.lanes.push(message),
                 Fate::DeadLetter => self.rejected.push(message),
-                Fate::Drop => {
-                    self.source.note_dropped(&message);
+                Fate::Park => self.suspected.push(message),
+                Fate::Drop(reason) => {
+                    self.source.note_dropped(&message, reason);
                     dropped.push(message.receipt);
                 }
             }
@@ -339,6 +346,7 @@ impl<'g> Pump<'g> {
         if self.source.return_expired(&receipts) {
             self.release(&receipts);
         } else if self.cx.definition.source.subscribes {
+            expired.iter().for_each(|each| self.source.note_dropped(each, Discard::Expired));
             self.settle(&receipts);
         } else {
             // The remote queue might have dead-lettered them.
@@ -362,6 +370,12 @@ impl<'g> Pump<'g> {
             let storing =
                 dead_letters::store(Arc::clone(&self.cx), std::mem::take(&mut self.rejected));
             self.jobs.push(Box::pin(async { Done::DeadLettered(storing.await) }));
+        }
+        if !self.suspected.is_empty() && !std::mem::replace(&mut self.is_dead_lettering, true) {
+            let (cx, mut messages) = (Arc::clone(&self.cx), std::mem::take(&mut self.suspected));
+            self.jobs.push(Box::pin(async move {
+                Done::Parked(parking::park(&cx, &mut messages).await, messages)
+            }));
         }
         if let Some(destination) = &mut self.destination {
             destination.forget(&std::mem::take(&mut self.confirmed));
@@ -448,6 +462,19 @@ impl<'g> Pump<'g> {
                 self.is_dead_lettering = false;
                 self.cx.meter.lock().counts.rejected += receipts.len() as u64;
                 self.settle(&receipts);
+            }
+            Done::Parked(outcome, messages) => {
+                self.is_dead_lettering = false;
+                match outcome {
+                    parking::Outcome::Unsupported => return self.rejected.extend(messages),
+                    parking::Outcome::Unwanted => {
+                        for message in &messages {
+                            self.source.note_dropped(message, Discard::Undeliverable);
+                        }
+                    }
+                    parking::Outcome::Parked => {}
+                }
+                self.settle(&Vec::from_iter(messages.iter().map(|message| message.receipt)));
             }
         }
     }

@@ -268,9 +268,9 @@ impl Pump<'_> {
                 }
                 Verdict::Rejected(reason) => message.rejection = Some(reason),
                 Verdict::Retry(failure) => match (failure.state, policy) {
-                    (State::Unroutable, Unroutable::Drop) => {
+                    (State::Unroutable, Unroutable::Drop(reason)) => {
                         counts.unroutable += 1;
-                        self.source.note_dropped(&message);
+                        self.source.note_dropped(&message, reason);
                         is_done = true;
                     }
                     (State::Unroutable, Unroutable::DeadLetter) => {

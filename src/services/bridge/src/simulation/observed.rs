@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::planted::Bug;
 use super::world::World;
+use crate::discard::Discard;
 use crate::end::{LeaseTerms, Received, Source, Window, Work};
 use crate::message::{Message, Receipt};
 use crate::meter::{Meter, State};
@@ -65,9 +66,9 @@ impl Source for Observed {
         }
     }
 
-    fn note_dropped(&mut self, message: &Message) {
-        self.session.world.lock().oracle.dropped(message);
-        self.source.note_dropped(message);
+    fn note_dropped(&mut self, message: &Message, reason: Discard) {
+        self.session.world.lock().oracle.dropped(message, reason);
+        self.source.note_dropped(message, reason);
     }
 
     fn return_expired(&mut self, receipts: &[Receipt]) -> bool {

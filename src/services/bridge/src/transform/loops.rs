@@ -4,15 +4,15 @@
 //! Its entry is its mark, and it dead-letters what has crossed it too often.
 //!
 //! A bridge that subscribes gets copies. Its entry is `MARK@ADDRESS`, with a hash of the address that
-//! it heard the message at. It drops a copy that it has heard there before, or that it would send to
-//! an address in the list. Chains of bridges pass, and a pair in both directions makes no echo.
+//! it heard the message at. A copy that it would send to an address in the list is an echo, and
+//! is dropped. Chains of bridges pass, and a pair in both directions makes no echo.
 //! It also drops a copy that a federation link has brought from the exchange that it would go to.
 //!
 //! Applications republish messages with their headers, for example to retry them, and that is no
 //! echo. Such a message is not where the last bridge sent it, so the subscribers' entries are
 //! replaced with [`REPUBLISHED`]. A loop through another product's shovel looks the same, so these
 //! are limited too, but the message is then dead-lettered. If the exchange and key are the same, a
-//! republished message looks like one that bridges have sent in a circle, so a finding reports both.
+//! republished message looks like one that bridges have sent in a circle, so both are parked.
 
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::Value;
@@ -21,6 +21,7 @@ use isthmus_model::federation::RECEIVED_FROM;
 use super::Fate;
 use crate::context::Context;
 use crate::definition::{AMQP, Input, Output, Uri};
+use crate::discard::Discard;
 use crate::message::{Message, hash};
 
 /// The header with the entries, separated by commas.
@@ -32,6 +33,9 @@ const REPUBLISHED: &str = "*";
 /// Begins the entry before the last one, with a hash of the exchange and key that the last bridge
 /// sent the message to. It omits the server, which bridges know by different names.
 const SENT_TO: char = '>';
+
+/// Begins the reason for a message that is parked.
+pub(crate) const SUSPECTED: &str = "it may be in a loop: ";
 
 /// Lets `change` give the message its new address, and adds this bridge's entry unless the message is
 /// in a loop.
@@ -57,7 +61,7 @@ pub(super) fn around(
     let came_from = heard_at.as_ref().map(|_| exchanges_passed(cx, message)).unwrap_or_default();
     change(message);
     if came_from.contains(&message.exchange) {
-        return Fate::Drop;
+        return Fate::Drop(Discard::Echo);
     }
     entries.retain(|each| !each.starts_with(SENT_TO));
     let is_republished =
@@ -78,9 +82,15 @@ pub(super) fn around(
         if crossed > 0 && !is_move {
             cx.meter.note_return(message.properties.message_id.as_ref());
             cx.record_loss(isthmus_model::loss::LossReason::BridgeLoop, 1);
+            return suspect(message, "this bridge has already forwarded it".to_owned());
         }
-        if crossed > 0 || goes_back || visited.len() >= hops {
-            return Fate::Drop;
+        if crossed > 0 || goes_back {
+            return Fate::Drop(Discard::Echo);
+        }
+        match visited.len() {
+            count if count < hops => {}
+            _ if cx.definition.sets_hops => return Fate::Drop(Discard::HopLimit),
+            count => return suspect(message, format!("it has crossed {count} bridges")),
         }
     }
     let limit = match heard_at {
@@ -101,6 +111,11 @@ pub(super) fn around(
     entries.push(&entry);
     message.set_header(PATH, Value::String(entries.join(",")));
     Fate::Forward
+}
+
+fn suspect(message: &mut Message, why: String) -> Fate {
+    message.rejection = Some(format!("{SUSPECTED}{why}"));
+    Fate::Park
 }
 
 /// The [`SENT_TO`] entry for the message's current address.

@@ -8,10 +8,10 @@ use isthmus_model::{Command, QueueDef, TopologyChange, Value};
 
 use crate::Error;
 
-/// The retention of unread messages and of rejected records.
+/// The retention of rejected records, and of a preview's input.
 const RETENTION: &str = "7D";
-pub(crate) const RETENTION_BYTES: i64 = 1 << 30;
-pub(crate) const PREVIEW_RETENTION_BYTES: i64 = 16 << 20;
+const RETENTION_BYTES: i64 = 1 << 30;
+const PREVIEW_RETENTION_BYTES: i64 = 16 << 20;
 
 /// Marks a stream of rejected records that the service has created.
 const CREATED_FOR: &str = "x-created-for";
@@ -27,12 +27,20 @@ fn with_retention(name: Arc<str>, bytes: i64) -> QueueDef {
     def
 }
 
-/// Creates a buffer, unless it exists.
-pub(crate) async fn declare(client: &Client, name: &Arc<str>, bytes: i64) -> Result<(), Error> {
+/// Creates a buffer, unless it exists. That of a query keeps each message until it is released.
+pub(crate) async fn declare(
+    client: &Client,
+    name: &Arc<str>,
+    is_preview: bool,
+) -> Result<(), Error> {
     if client.describe_stream(name).await.is_ok() {
         return Ok(());
     }
-    change(client, TopologyChange::DeclareOwnQueue(with_retention(Arc::clone(name), bytes))).await
+    let def = match is_preview {
+        true => with_retention(Arc::clone(name), PREVIEW_RETENTION_BYTES),
+        false => QueueDef::stream(Arc::clone(name)),
+    };
+    change(client, TopologyChange::DeclareOwnQueue(def)).await
 }
 
 pub(crate) async fn declare_rejected(client: &Client, name: Arc<str>) -> Result<(), Error> {

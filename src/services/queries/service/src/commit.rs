@@ -99,6 +99,8 @@ impl Job {
             locked.release_input().await?;
         }
         run.trim_buffers(&commit.positions).await;
+        // The next commit repeats it.
+        locked.advance_holds(&run.client, &run.sources).await.ok();
         Ok(None)
     }
 }

@@ -22,6 +22,7 @@ mod convert;
 mod converted;
 mod edits;
 mod error;
+mod holds;
 mod job;
 mod loops;
 mod manage;

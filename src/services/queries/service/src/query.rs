@@ -127,6 +127,7 @@ impl Query {
             Some(_) => {
                 locked.load().await?;
                 locked.keep_input().await?;
+                locked.review_holds().await?;
             }
             None => locked.clean_up().await?,
         }
@@ -224,6 +225,7 @@ impl Locked<'_> {
             query.live.lock().checkpoint = store.checkpoint.clone();
         }
         self.keep_input().await?;
+        self.review_holds().await?;
         buffers::delete(&client, unused).await.map(|()| sources)
     }
 
@@ -246,6 +248,7 @@ impl Locked<'_> {
             streams.push(rejected);
         }
         buffers::delete(&client, streams).await?;
+        self.release_holds(&client, &[]).await?;
         Ok(term.shared.broker.operator().await?.set(key.progress(), None).await?)
     }
 }

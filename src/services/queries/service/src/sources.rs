@@ -31,7 +31,7 @@ pub(crate) struct Source {
     pub(crate) stream: Arc<str>,
     /// What feeds the buffer.
     pub(crate) binding: Option<BindingDef>,
-    buffer_bytes: i64,
+    is_preview: bool,
 }
 
 /// A stream that is all or part of a source, at one moment.
@@ -221,12 +221,10 @@ impl Source {
             routing_key,
             arguments: Table::default(),
         });
-        let buffer_bytes =
-            if is_preview { buffers::PREVIEW_RETENTION_BYTES } else { buffers::RETENTION_BYTES };
-        Ok(Source { id, input: input.clone(), stream, binding, buffer_bytes })
+        Ok(Source { id, input: input.clone(), stream, binding, is_preview })
     }
 
-    fn delivery_stream(&self) -> Option<&str> {
+    pub(crate) fn delivery_stream(&self) -> Option<&str> {
         if let Endpoint::Firehose { name } = &self.input.source { Some(name) } else { None }
     }
 
@@ -276,7 +274,7 @@ impl Source {
     /// Creates and binds its buffer, if it needs one.
     pub(crate) async fn provide(&self, client: &Client) -> Result<(), Error> {
         let Some(binding) = &self.binding else { return Ok(()) };
-        buffers::declare(client, &self.stream, self.buffer_bytes).await?;
+        buffers::declare(client, &self.stream, self.is_preview).await?;
         let bound = buffers::change(client, TopologyChange::Bind(binding.clone())).await;
         bound.map_err(|error| error.of_table(&self.input.table))
     }

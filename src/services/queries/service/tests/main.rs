@@ -4,11 +4,16 @@
 mod converted;
 mod rig;
 
+use std::sync::Arc;
+
 use futures_util::FutureExt;
 use isthmus_api::queries::{PutQuery, QueryState};
 use isthmus_model::shards::{NewSuperStream, Shard, ShardMap, even_ranges};
 use isthmus_model::stream::StreamOp;
-use isthmus_model::{Lifetime, Overflow, QueueDef, QueueOptions, Table, TopologyChange};
+use isthmus_model::{
+    BatchBuilder, EncodingId, Lifetime, Overflow, QueueDef, QueueOptions, RecordFlags, SettingKey,
+    SettingKind, Table, TopologyChange,
+};
 use isthmus_queries::protocol::{Endpoint, JobKind, PART_BYTES_MAX};
 use isthmus_queries::{Action, Error};
 
@@ -237,4 +242,39 @@ async fn a_running_query_stays_with_its_worker_until_that_leaves() {
     rig.job("idle", JobKind::Query).await;
     let status = rig.status().await;
     assert_eq!((status.worker.as_deref(), status.restarts), (Some("idle"), 1));
+}
+
+#[tokio::test]
+async fn a_query_holds_back_the_buffer_of_a_delivery_stream_until_it_is_deleted() {
+    let (rig, buffer) = (Rig::start().await, isthmus_model::internal::firehose_buffer("d"));
+    let key = SettingKey::of_vhost(SettingKind::DeliveryStream, "/", "d");
+    rig.broker.operator().await.unwrap().set(key, Some(Table::default())).await.unwrap();
+    rig.change(TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&buffer)))).await;
+    let append = async |body: &str| {
+        let mut batch = BatchBuilder::new(EncodingId::AMQP_0_9_1);
+        let address = batch.address("", "");
+        batch.add(address, &[0, 0], body.as_bytes(), RecordFlags::DURABLE.into());
+        let op = StreamOp::Append { batch: Arc::new(batch.finish()), publisher: None };
+        rig.client.ask_stream(&buffer, op).await.unwrap();
+    };
+    let wait_for_first = async |first| {
+        while rig.client.describe_stream(&buffer).await.unwrap().first < first {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    let plan = plan(Endpoint::Firehose { name: "d".into() }, &[stream("out")]);
+    let (mut job, _) = rig.create(&plan).await;
+    append("read").await;
+    job.read().await.unwrap();
+    job.commit(&[], b"", false).await.unwrap();
+    append("unread").await;
+    // The delivery stream has delivered both, and they have expired.
+    for op in [StreamOp::ResetOffset("firehose:d".into(), Some(2)), StreamOp::SetMaxAge(Some(1))] {
+        rig.client.ask_stream(&buffer, op).await.unwrap();
+    }
+    wait_for_first(1).await;
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    assert_eq!(rig.records(&buffer).await, ["=unread"]);
+    rig.act(Action::Delete).await.unwrap();
+    wait_for_first(2).await;
 }

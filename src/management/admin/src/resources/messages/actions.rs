@@ -77,6 +77,7 @@ pub(super) async fn post(
     body: Unread<ActOnMessages>,
 ) -> Result<Either<Json<JobPreview>, (StatusCode, Json<JobStatus>)>, ApiError> {
     let client = caller.client(&api, &vhost).await?;
+    caller.admit_to_parked(&api, &client, &vhost, &queue).await?;
     let request: ActOnMessages = body.read().await.0?;
     let is_dry = request.dry_run;
     streams::refuse(&api, &vhost, &queue, "acting on messages").await?;

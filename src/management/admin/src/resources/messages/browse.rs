@@ -85,6 +85,7 @@ pub(super) async fn list(
         }
     };
     let client = caller.browsing_client(&api, &vhost).await?;
+    caller.admit_to_parked(&api, &client, &vhost, &queue).await?;
     streams::refuse(&api, &vhost, &queue, "browsing by sequence").await?;
     let search = Arc::new(Search::new(conditions, from, within));
     let filter = SharedFilter(Arc::<Search>::clone(&search));

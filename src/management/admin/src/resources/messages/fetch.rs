@@ -82,6 +82,7 @@ pub(super) async fn post(
         AckMode::Stay => caller.browsing_client(&api, &vhost).await?,
         AckMode::Settle(_) => caller.client(&api, &vhost).await?,
     };
+    caller.admit_to_parked(&api, &client, &vhost, &queue).await?;
     streams::refuse(&api, &vhost, &queue, "basic.get").await?;
     let (host, name) = (vhost.clone(), queue.clone());
     let status = api.inspect(move |leader| leader.dispatcher().queue_status(&host, &name));

@@ -67,8 +67,9 @@ pub(super) async fn get(
         false => None,
     };
     let (topology, part) = (api.view().await?.topology, query.queue.to_lowercase());
+    let searched = vhost.clone();
     let queues = spawn_blocking(move || {
-        let all = pace::each(topology.queues_with_holding(&vhost).unwrap_or_default());
+        let all = pace::each(topology.queues_with_holding(&searched).unwrap_or_default());
         Vec::from_iter(all.filter(|it| it.def.name.to_lowercase().contains(&part)).cloned())
     })
     .await?;
@@ -99,6 +100,8 @@ pub(super) async fn get(
                 _ if !has_messages => {}
                 None => finder.page.queues_skipped += 1,
                 Some(client) => {
+                    // Without that, the search is refused and the queue counts as skipped.
+                    caller.admit_to_parked(&api, client, &vhost, name).await.ok();
                     let from = place.filter(|_| **name == *first);
                     if let Some(place) = finder.search(client, queue, from).await? {
                         finder.page.next = Some(format!("{place}:{name}"));

@@ -21,6 +21,9 @@ const STALL_GRACE: Duration = Duration::from_secs(90);
 /// Of the limit, for the memory and one more copy of the state. Closing a window needs that.
 const MEMORY_PERCENT: u64 = 60;
 
+/// The records that may wait for a paused query before it is reported.
+const PAUSED_LAG_MAX: u64 = 1_000_000;
+
 #[derive(Debug, Default)]
 struct Trends {
     lag: Growth,
@@ -54,6 +57,11 @@ impl Checks {
                     let reason = format!("{lags} Last error: {}", error.unwrap_or_default());
                     let advice = "Fix the cause. The query keeps retrying from its last commit.";
                     Some(finding(Kind::QueryFailed, "is failing", reason, advice).after(GRACE))
+                }
+                QueryState::Paused if query.error.is_none() && query.lag >= PAUSED_LAG_MAX => {
+                    let advice = "Resume or delete the query. Until then, the messages of its \
+                                  topics, exchanges and delivery streams stay on disk.";
+                    Some(finding(Kind::QueryBehind, "is paused with a large backlog", lags, advice))
                 }
                 QueryState::Paused => query.error.as_ref().map(|why| {
                     let advice =

@@ -515,6 +515,7 @@ async fn delete(
     Query(permanence): Query<Permanence>,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
+    caller.admit_to_parked(&api, &client, &vhost, &name).await?;
     let name: Arc<str> = name.into();
     // Looked up first, because the broker treats a missing queue as deleted.
     let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
@@ -533,6 +534,7 @@ async fn purge(
     Query(permanence): Query<Permanence>,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
+    caller.admit_to_parked(&api, &client, &vhost, &name).await?;
     api.use_trash((&caller, &client), (&vhost, &name), TrashOperation::Purge, permanence).await?;
     if is_outbox(&api, &vhost, &name) && caller.is(Tag::Administrator) {
         return purge_outbox(&api, &vhost, &name).await;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use isthmus_api::queues::ParkedMessages;
 use isthmus_broker::Parked;
-use isthmus_model::internal::{parked_from, parking_queue};
+use isthmus_model::internal::{
+    BRIDGE_RETRY_PREFIX, SERVICE_QUEUE_PREFIX, parked_from, parking_queue,
+};
 
 use crate::api::findings::finding::{About, Finding, Kind, Severity};
 use crate::api::findings::words::counted;
@@ -34,11 +36,24 @@ impl Api {
 pub(crate) async fn findings(api: &Api) -> Result<Vec<Finding>, ApiError> {
     let mut all = api.inspect(|leader| Vec::from_iter(leader.dispatcher().parked())).await?;
     all.sort_unstable_by_key(|parked| Reverse(parked.messages));
-    Ok(all.into_iter().take(REPORTED_MAX).map(finding).collect())
+    Ok(all.into_iter().take(REPORTED_MAX).map(|parked| finding(api, parked)).collect())
 }
 
-fn finding(Parked { vhost, queue, messages, refuses_publishers }: Parked) -> Finding {
-    let source: Arc<str> = parked_from(&queue).unwrap_or(&queue).into();
+/// What the parked messages of the queue `source` belong to, in words and as a subject.
+fn owner(api: &Api, vhost: Arc<str>, source: &str) -> (String, About) {
+    let id = source.strip_prefix(SERVICE_QUEUE_PREFIX).unwrap_or_default();
+    if let Some(to) = api.mirror.topics.get().and_then(|sns| sns.subscriber(&vhost, id)) {
+        let words = format!("A subscription of topic {}", to.topic);
+        (words, About::Subscription((vhost, to.topic.into()), id.to_owned()))
+    } else if let Some(bridge) = source.strip_prefix(BRIDGE_RETRY_PREFIX) {
+        (format!("Bridge {bridge}"), About::Bridge((vhost, bridge.into())))
+    } else {
+        (format!("Queue {source}"), About::Queue((vhost, source.into())))
+    }
+}
+
+fn finding(api: &Api, Parked { vhost, queue, messages, refuses_publishers }: Parked) -> Finding {
+    let (owner, about) = owner(api, Arc::clone(&vhost), parked_from(&queue).unwrap_or(&queue));
     let mut reason = format!(
         "The broker gave up on {}. They wait in {queue}, each with its reason.",
         counted(messages, "message")
@@ -48,11 +63,10 @@ fn finding(Parked { vhost, queue, messages, refuses_publishers }: Parked) -> Fin
     }
     let finding = Finding::new(
         Kind::Parked,
-        About::Queue((Arc::clone(&vhost), queue)),
-        format!("Queue {source} has parked messages"),
+        About::Queue((vhost, queue)),
+        format!("{owner} has parked messages"),
         reason,
         "Inspect the messages, fix the cause, and redrive or delete them.",
     );
-    Finding { related: vec![About::Queue((vhost, source))], ..finding }
-        .graded(Severity::Urgent, refuses_publishers)
+    Finding { related: vec![about], ..finding }.graded(Severity::Urgent, refuses_publishers)
 }

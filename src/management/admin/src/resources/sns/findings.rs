@@ -16,7 +16,8 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 const DROPPING: Duration = Duration::from_secs(120);
 
 const BLOCKED_ADVICE: &str = "Restore the endpoint or the subscriber's permissions, subscribe the \
-    endpoint again as another user, or delete the subscription, which drops its backlog.";
+    endpoint again as another user, or delete the subscription, which drops its backlog and its \
+    parked messages.";
 
 /// Failures in a row that are the provider's fault rather than a message's.
 const PROVIDER_FAILURES_MIN: u64 = 5;

@@ -30,7 +30,7 @@ const COUNTERS = [
   ['rejected', 'Dead-lettered', 'Rejected by the destination'],
   ['failed', 'Function failures', 'Attempts that the Lambda function failed'],
   ['filtered', 'Filtered out', 'Did not match the filter'],
-  ['looped', 'Loops stopped', 'Had crossed this bridge before'],
+  ['looped', 'Loops stopped', 'Echoes that were dropped, and suspected loops that were parked'],
   ['unroutable', 'Unroutable', 'Dropped because they reached no queue'],
   ['expired', 'Expired', 'Their time to live ran out'],
   ['trimmed', 'Trimmed', 'Sent without some headers'],
@@ -160,6 +160,8 @@ function overview(own, latest) {
       ['Dead-letter queue', now.dead_letter_queue && (now.counts.rejected > 0
         ? el('a', { href: link('queues', now.vhost, now.dead_letter_queue) }, now.dead_letter_queue)
         : now.dead_letter_queue)],
+      now.parking_queue ? ['Parked messages', el('a', { href: link('queues', now.vhost, now.parking_queue) },
+        counted(now.parked, 'message'))] : null,
       ['Started', date(now.since)],
       now.window_bytes ? ['Transfer window', bytes(now.window_bytes)] : null,
       ['Message flow', el('a', { href: `${link('flow')}?${new URLSearchParams(

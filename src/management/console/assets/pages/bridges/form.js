@@ -14,7 +14,7 @@ import { connectionTest } from './test.js'
  * @typedef {object} Input
  * @property {string} key without `src-` or `dest-`
  * @property {string} [argument] if the key is an object: the one argument in it that this edits
- * @property {string} [checked] the value of a flag that is set, instead of true
+ * @property {string | false} [checked] the value of a flag that is set, instead of true
  * @property {string} label
  * @property {string[]} protocols that have it
  * @property {'src' | 'dest'} [end] if only one has it
@@ -60,8 +60,8 @@ const INPUTS = [
     example: '0' },
   { key: 'max-concurrency', label: 'Maximum concurrency', protocols: LAMBDA, end: 'dest', type: 'number',
     example: '10' },
-  { key: 'report-batch-item-failures', label: 'Report batch item failures', protocols: LAMBDA, end: 'dest',
-    type: 'flag', hint: 'Without this, messages that the function reports as failed are deleted.' },
+  { key: 'report-batch-item-failures', checked: false, label: 'Ignore batch item failures', protocols: LAMBDA,
+    end: 'dest', type: 'flag', hint: 'Deletes the messages that the function reports as failed.' },
   { key: 'queue', label: 'Queue', protocols: ['local'], suggests: 'queues' },
   { key: 'queue', label: 'Queue', protocols: ['amqp091'] },
   { key: 'exchange', label: 'Exchange', protocols: ['local'], suggests: 'exchanges', hint: INSTEAD },
@@ -123,7 +123,7 @@ function endFields(end, rest, vhost) {
   const take = (/** @type {Pick<Input, 'key' | 'argument' | 'checked'>} */ { key, argument, checked }) => {
     const whole = rest[`${end}-${key}`]
     const value = argument ? whole?.[argument] : whole
-    if (value === undefined || (checked && value !== checked)) return undefined
+    if (value === undefined || (checked !== undefined && value !== checked)) return undefined
     const others = argument ? Object.entries(whole).filter(([name]) => name !== argument) : []
     if (others.length > 0) rest[`${end}-${key}`] = Object.fromEntries(others)
     else delete rest[`${end}-${key}`]

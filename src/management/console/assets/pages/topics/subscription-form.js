@@ -58,7 +58,7 @@ function settings(old, initial) {
   const filter = documentField('Filter policy', { value: set.FilterPolicy, rows: 5, placeholder: '{"region": ["eu"]}',
     hint: 'Without one, the subscription receives all messages.' })
   const dead = picker('Dead-letter queue', queuesOf(vhost), { value: deadLetterQueue(old),
-    hint: 'A name or an ARN. Without one, messages that cannot be delivered are dropped.' })
+    hint: 'A name or an ARN. Without one, messages that cannot be delivered are parked.' })
   const delivery = documentField('Delivery policy', { value: set.DeliveryPolicy, rows: 5,
     placeholder: '{"healthyRetryPolicy": {"numRetries": 10}}', hint: 'It overrides the topic’s delivery policy.' })
   const retries = optional('Delivery retries', Boolean(set.DeliveryPolicy), delivery.node)
@@ -183,7 +183,8 @@ export function deleteSubscription(subscription, next) {
     title: `Delete the subscription of ${endpointOf(subscription)}?`, action: 'Delete', isDangerous: true,
     content: [el('p', {}, `It will receive no new messages from ${subscription.topic}. `,
       ['sqs', 'firehose'].includes(subscription.protocol) ? 'It still receives what was already published.'
-        : 'Its backlog is dead-lettered, or dropped if there is no dead-letter queue.')],
+        : 'Its backlog is dead-lettered, or dropped if there is no dead-letter queue.',
+      subscription.parked > 0 && ' Its parked messages are deleted.')],
     requests: () => [{ method: 'DELETE', path: pathOf(subscription) }],
     done: 'Subscription deleted.', then: () => { location.hash = next },
   })

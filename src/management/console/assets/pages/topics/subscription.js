@@ -2,11 +2,11 @@
 
 import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
-import { count, date, duration } from '../../format.js'
+import { count, counted, date, duration } from '../../format.js'
 import { parseJson } from '../../json.js'
 import { need, needOnTopic } from '../../permissions.js'
 import { badge } from '../../ui/badge.js'
-import { actions, button } from '../../ui/button.js'
+import { actions, button, linkButton } from '../../ui/button.js'
 import { card, emptyState, notice, properties, slot, stats } from '../../ui/card.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
 import { objectPage } from '../../ui/object-page.js'
@@ -68,7 +68,7 @@ function problems(now) {
   const { state, blocked, last_error: error } = now
   const end = date(now.state_since + INACTIVE_MS)
   const fate = now.attributes.RedrivePolicy ? 'Messages that cannot be delivered go to the dead-letter queue.'
-    : 'Messages that cannot be delivered are dropped, because there is no dead-letter queue.'
+    : 'Messages that cannot be delivered are parked, because there is no dead-letter queue.'
   return [
     state === 'pending' && notice('warning', el('b', {}, 'Pending confirmation'),
       el('p', {}, 'The endpoint receives no messages until it opens the link in the confirmation request. ',
@@ -77,6 +77,9 @@ function problems(now) {
     state === 'unsubscribed' && notice('info', el('b', {}, 'The endpoint has unsubscribed'),
       el('p', {}, `It can restore the subscription with its link until ${end}.`)),
     replayNotice(now),
+    now.parked > 0 && now.parking_queue !== null && notice('warning', el('b', {}, counted(now.parked, 'parked message')),
+      el('p', {}, 'Each has the reason why it could not be delivered. Fix the cause, and then redrive or delete them.'),
+      actions(linkButton('View parked messages', `${link('queues', now.vhost, now.parking_queue)}?tab=messages`))),
     blocked !== null && notice('danger', el('b', {}, 'Deliveries are blocked'), el('p', {}, sentence(blocked)),
       el('p', { class: 'muted' }, 'The endpoint receives no messages until the cause is fixed.')),
     blocked === null && error !== null && notice('danger', el('b', {}, 'The last delivery attempt failed'),
@@ -101,12 +104,13 @@ function replayNotice(now) {
 }
 
 /** @param {Api.TopicSubscriptionDetails} now @returns {import('../../ui/card.js').Stat[]} */
-const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_lettered: dead, dropped }) => [
+const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_lettered: dead, parked, dropped }) => [
   { label: 'Backlog', value: count(waiting ?? 0) },
   direct ? { label: 'Delivered', value: '–', note: 'Counted by the queue' }
     : { label: 'Delivered', value: count(delivered) },
   { label: 'Failed attempts', value: count(failed), tone: failed > 0 && 'warning' },
   { label: 'Dead-lettered', value: count(dead), tone: dead > 0 && 'warning' },
+  { label: 'Parked', value: count(parked), tone: parked > 0 && 'warning' },
   { label: 'Dropped', value: count(dropped), tone: dropped > 0 && 'danger' },
 ]
 

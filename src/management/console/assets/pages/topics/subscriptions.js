@@ -45,6 +45,7 @@ export function subscriptionList(topic) {
       { label: 'Status', sort: 'problem', content: subscriptionStatus },
       { label: 'Options', isWide: true, content: subscriptionOptions },
       { label: 'Backlog', isNumber: true, isWide: true, text: (s) => count(s.waiting ?? 0) },
+      { label: 'Parked', isNumber: true, isWide: true, text: (s) => count(s.parked) },
       { label: 'Dropped', sort: 'dropped', isNumber: true, isWide: true, text: (s) => count(s.dropped) },
     ],
     empty: emptyState({ icon: 'inbox', title: 'No subscriptions yet',

@@ -142,7 +142,7 @@ export function deleteTopic(topic) {
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
     content: [el('p', {}, `The topic and ${counted(confirmed + pending, 'subscription')} will be deleted. `,
       'Queues still receive what was already published. The backlog of other endpoints is dead-lettered, ',
-      'or dropped if there is no dead-letter queue.')],
+      'or dropped if there is no dead-letter queue. Parked messages are deleted.')],
     requests: () => [{ method: 'DELETE', path: path`topics/${vhost}/${name}` }],
     done: 'Topic deleted.', then: () => { location.hash = link('topics') },
   })

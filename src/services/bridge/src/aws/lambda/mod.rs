@@ -147,7 +147,7 @@ impl LambdaDestination {
         };
         let ids: HashSet<&str> = invoked.iter().map(|each| each.id.as_str()).collect();
         let failures = match outcome {
-            Outcome::Returned(result) if self.how.reports_failures => {
+            Outcome::Returned(result) if response::is_report(&result, self.how.reports) => {
                 response::failed_items(&result, &ids)
             }
             Outcome::Returned(_) => Ok(HashSet::new()),

@@ -4,6 +4,21 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
+use crate::definition::Reports;
+
+const FAILURES: &str = "batchItemFailures";
+
+/// Whether a response is read with [`failed_items`].
+pub(crate) fn is_report(body: &[u8], reports: Reports) -> bool {
+    match reports {
+        Reports::Always => true,
+        Reports::Never => false,
+        Reports::IfPresent => {
+            serde_json::from_slice::<Value>(body).is_ok_and(|it| it.get(FAILURES).is_some())
+        }
+    }
+}
+
 /// The ids in `batchItemFailures`. As at AWS, an invalid report fails the whole batch.
 pub(crate) fn failed_items(body: &[u8], ids: &HashSet<&str>) -> Result<HashSet<String>, String> {
     let invalid = |problem: &str| format!("invalid partial batch response: {problem}");
@@ -14,7 +29,7 @@ pub(crate) fn failed_items(body: &[u8], ids: &HashSet<&str>) -> Result<HashSet<S
     if !(response.is_object() || response.is_null() || response == "") {
         return Err(invalid("it is not an object"));
     }
-    let items = match &response["batchItemFailures"] {
+    let items = match &response[FAILURES] {
         Value::Null => &[],
         Value::Array(items) => items.as_slice(),
         _ => return Err(invalid("batchItemFailures is not a list")),
@@ -32,6 +47,17 @@ pub(crate) fn failed_items(body: &[u8], ids: &HashSet<&str>) -> Result<HashSet<S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn by_default_only_a_response_with_the_field_is_a_report() {
+        for other in ["", "ok", r#""ok""#, "[1]", "7", r#"{"statusCode":200}"#] {
+            assert!(!is_report(other.as_bytes(), Reports::IfPresent), "{other}");
+        }
+        for report in [r#"{"batchItemFailures":[]}"#, r#"{"batchItemFailures":1}"#] {
+            assert!(is_report(report.as_bytes(), Reports::IfPresent), "{report}");
+            assert!(!is_report(report.as_bytes(), Reports::Never), "{report}");
+        }
+    }
 
     #[test]
     fn reports_are_read_by_the_rules_of_aws() {

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Client, Leader, Receive, Unrestricted};
+use isthmus_model::internal::parking_queue;
 use isthmus_model::{AttachMode, CommandError, Outcome, Settlement, Table, TopologyChange};
 
 use super::{GIVE_BACK, LocalSource};
 use crate::context::Context;
 use crate::definition::{Consuming, Place, Queue};
+use crate::discard::Discard;
 use crate::end::{Failure, LeaseTerms, Received, Source, Window, Work};
 use crate::local::redriven::retry_queue;
 use crate::local::{change, ensure_queue};
@@ -41,7 +43,7 @@ impl WithRetries {
 
     /// Returns how many messages wait in the retry queue.
     async fn review_retries(&mut self) -> Result<u64, Failure> {
-        if self.retries.is_none() && has_retry_queue(&self.cx).await {
+        if self.retries.is_none() && has_queue(&self.cx, retry_queue(&self.cx.name)).await {
             self.retries = Some(open(&self.cx).await?);
         }
         let Some(retries) = &mut self.retries else { return Ok(0) };
@@ -49,14 +51,15 @@ impl WithRetries {
             retries.start().await?;
         }
         if !self.failed.is_empty() {
-            dead_letter(&self.cx, &retries.client, std::mem::take(&mut self.failed)).await?;
+            let (from, failed) = (retry_queue(&self.cx.name), std::mem::take(&mut self.failed));
+            dead_letter(&self.cx, &retries.client, &from, failed).await?;
         }
         Ok(retries.review().await?.ready)
     }
 }
 
-async fn has_retry_queue(cx: &Context) -> bool {
-    let (vhost, name) = (Arc::clone(&cx.vhost), retry_queue(&cx.name));
+async fn has_queue(cx: &Context, name: String) -> bool {
+    let vhost = Arc::clone(&cx.vhost);
     let exists =
         move |leader: &Leader<'_>| leader.dispatcher().topology().queue(&vhost, &name).is_ok();
     cx.shared.broker.inspect(exists).await == Some(true)
@@ -81,25 +84,33 @@ async fn open(cx: &Arc<Context>) -> Result<LocalSource, Failure> {
     Ok(source)
 }
 
-/// Moves checked-out messages of the retry queue back to the dead-letter queue.
+/// Moves checked-out messages of the queue `from` to the dead-letter queue.
 async fn dead_letter(
     cx: &Context,
     service: &Client,
+    from: &str,
     messages: Vec<Settlement>,
 ) -> Result<(), CommandError> {
     let name = cx.definition.dead_letter_queue.clone();
     let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
     let owner = cx.client(&Place { vhost: cx.vhost.to_string(), user: None }).await?;
     ensure_queue(cx, &owner, &cx.vhost, &queue).await?;
-    service.transfer(&retry_queue(&cx.name), &queue.name, messages, false).await.map(drop)
+    service.transfer(from, &queue.name, messages, false).await.map(drop)
 }
 
-/// Deletes the retry queue of a deleted bridge. Its messages become dead letters again.
+/// Deletes the retry queue of a deleted bridge. Its messages become dead letters, and so do those
+/// that are parked from it.
 pub(crate) async fn retire(cx: &Context) -> Result<(), CommandError> {
-    if !has_retry_queue(cx).await {
+    let name = retry_queue(&cx.name);
+    retire_queue(cx, parking_queue(&name).to_string()).await?;
+    retire_queue(cx, name).await
+}
+
+async fn retire_queue(cx: &Context, name: String) -> Result<(), CommandError> {
+    if !has_queue(cx, name.clone()).await {
         return Ok(());
     }
-    let (client, name) = (service_client(cx).await?, retry_queue(&cx.name));
+    let client = service_client(cx).await?;
     let batch =
         Receive { max: RETIRE_BATCH, wait: Duration::ZERO, mode: AttachMode::Consume, lease: None };
     loop {
@@ -110,7 +121,7 @@ pub(crate) async fn retire(cx: &Context) -> Result<(), CommandError> {
                 .await;
         }
         let messages = messages.iter().map(|message| message.settled(Outcome::Accept));
-        dead_letter(cx, &client, messages.collect()).await?;
+        dead_letter(cx, &client, &name, messages.collect()).await?;
     }
 }
 
@@ -163,9 +174,9 @@ impl Source for WithRetries {
         }
     }
 
-    fn note_dropped(&mut self, message: &Message) {
+    fn note_dropped(&mut self, message: &Message, reason: Discard) {
         if message.receipt.tag < TAG_BASE {
-            self.source.note_dropped(message);
+            self.source.note_dropped(message, reason);
         }
     }
 

@@ -1,6 +1,9 @@
 //! What the pump receives from its source, and what it settles or returns.
 
+use isthmus_model::Author;
+
 use super::{History, Oracle, Rule, numbers};
+use crate::discard::Discard;
 use crate::message::{Message, Receipt};
 use crate::simulation::scenario::{Content, Publish, SourceKind};
 use crate::simulation::world::{Number, number_of};
@@ -61,10 +64,21 @@ impl Oracle {
         !self.unaudited.is_empty()
     }
 
-    pub(crate) fn dropped(&mut self, message: &Message) {
+    /// The reason must have an author, and the scenario must really contain that request.
+    pub(crate) fn dropped(&mut self, message: &Message, reason: Discard) {
         let number = number_of(&message.body);
-        let is_unwanted = self.publish(number).content == Content::Unwanted;
-        self.require(is_unwanted, Rule::Loss, format_args!("{number} was dropped"));
+        let applies = match reason {
+            Discard::Filtered => self.publish(number).content == Content::Unwanted,
+            // No scenario subscribes, or sets `unroutable`.
+            Discard::Echo
+            | Discard::HopLimit
+            | Discard::Unroutable
+            | Discard::NoSubscribers
+            | Discard::Expired
+            | Discard::Undeliverable => false,
+        };
+        let is_asked = applies && reason.author() != Author::Nobody;
+        self.require(is_asked, Rule::Loss, format_args!("{number} was dropped as {reason:?}"));
         self.messages[number].is_dropped = true;
         self.counts.filtered += 1;
     }
