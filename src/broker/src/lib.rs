@@ -82,7 +82,9 @@ pub use isthmus_core::{
     Named, ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
 };
-pub use isthmus_core::{branches, clients, filtering, losses, policy, retained, topology, trash_record};
+pub use isthmus_core::{
+    branches, clients, filtering, losses, policy, retained, topology, trash_record,
+};
 pub use isthmus_storage as storage;
 
 pub use access::{

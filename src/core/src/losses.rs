@@ -1,4 +1,4 @@
-//! The record of losses: one row for each subject and reason (ADR 61).
+//! The record of losses: one row for each subject and reason (ADR 62).
 //!
 //! Each row is a setting without a virtual host. So it is replicated and backed up, outlives its
 //! subject and its virtual host, and is ignored by release 0.5.

@@ -51,7 +51,7 @@ impl DeadLetters<'_> {
         let is_unrequested = match cause {
             Cause::Plain(DeathReason::DeliveryLimit) => queue.has_default_delivery_limit(),
             Cause::Plain(DeathReason::Expired) | Cause::Retention => {
-                self.turn.time_before_jump.is_some_and(|before| since <= before)
+                self.turn.time_jump.as_ref().is_some_and(|jump| since <= jump.start)
             }
             _ => false,
         };

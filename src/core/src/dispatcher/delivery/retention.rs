@@ -98,7 +98,7 @@ impl Deliverer<'_> {
     /// Parks the messages that have arrived until `until`, if a wrong clock may have aged them. Returns
     /// whether none of them is left. Otherwise the queue is served again.
     fn park_old(&mut self, ledger: &Ledger, id: QueueId, until: Time) -> bool {
-        let Some(before) = self.turn.time_before_jump else { return true };
+        let Some(before) = self.turn.time_jump.as_ref().map(|jump| jump.start) else { return true };
         if !self.dead_letters().parks_past_retention(id) {
             return true;
         }

@@ -85,7 +85,9 @@ impl Router<'_> {
             if !is_full && queue.federation().is_none() {
                 continue;
             }
-            let is_over = queue.federation_mut().link_wait.is_over(now, is_full);
+            // Without a limit of its own, nobody has allowed the queue to miss a message.
+            let is_over = queue.federation_mut().link_wait.is_over(now, is_full)
+                && !queue.has_parked_too_much();
             is_any_full |= is_full;
             must_wait |= is_full && !(is_over && self.has_other_subscribers(vhost, exchange, id));
         }

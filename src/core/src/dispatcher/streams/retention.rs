@@ -144,11 +144,14 @@ impl StreamManager<'_> {
         if is_due && matches!(stream.trimming, Trimming::Idle) {
             stream.trimming = Trimming::Waiting { until: now + GRACE, bytes: held.stream.bytes };
         }
+        // A wrong clock may have aged the earlier messages, so their age starts again after a jump.
+        let jumped_ms = self.turn.time_jump.as_ref().map_or(0, |jump| jump.end.as_millis());
         let (due, bytes, limit) = match (stream.trimming, options.age_ms_max) {
             (Trimming::Waiting { until, bytes }, _) => (until, bytes, size_limit),
             (Trimming::Idle, Some(age)) if stream.first < stream.next => {
                 let slack = (age / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX);
-                (Time::from_millis(age.saturating_add(held.stream.first_ms + slack)), 0, limit)
+                let first_ms = held.stream.first_ms.max(jumped_ms);
+                (Time::from_millis(age.saturating_add(first_ms + slack)), 0, limit)
             }
             _ => return,
         };
@@ -161,8 +164,9 @@ impl StreamManager<'_> {
             return self.queues.serve_by(held.id, now + GRACE);
         }
         stream.trimming = Trimming::Busy;
+        let until_ms = options.age_ms_max.map(|age| now.as_millis().saturating_sub(age));
         let target = Target {
-            ms: options.age_ms_max.map_or(0, |age| now.as_millis().saturating_sub(age)),
+            ms: until_ms.filter(|ms| *ms >= jumped_ms).unwrap_or(0),
             bytes: options.bytes_max.map_or(0, |max| bytes.saturating_sub(max)),
             sequence: std::mem::take(&mut stream.released),
             limit,

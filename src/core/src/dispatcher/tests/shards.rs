@@ -323,3 +323,21 @@ fn changes_report_the_settings_that_they_replace() {
     });
     assert!(kinds.eq([SettingKind::ShardMap, SettingKind::ShardMap, SettingKind::DataStream]));
 }
+
+#[test]
+fn a_jump_of_the_clock_restarts_the_age_of_records() {
+    const HOUR_MS: u64 = 3_600_000;
+    let (mut rig, mut def) = (Rig::new(), QueueDef::stream("events".into()));
+    def.arguments.0.push(("x-max-age".to_owned(), Value::String("24h".to_owned())));
+    rig.open("p");
+    rig.declare("p", def);
+    let batch = batch([durable("", "a")]);
+    rig.op("events", StreamOp::Append { batch, publisher: None }).unwrap();
+    rig.advance_ms(400 * 24 * HOUR_MS);
+    rig.take_over();
+    for (hours, first) in [(23, 0), (2, 1)] {
+        rig.advance_ms(hours * HOUR_MS);
+        rig.run();
+        assert_eq!(rig.described("events").first, first);
+    }
+}

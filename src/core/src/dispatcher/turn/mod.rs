@@ -59,8 +59,8 @@ pub(crate) struct Turn {
     pub(crate) holds_fan_outs: bool,
     /// Whether a stream has been kept beyond its retention in this term.
     pub(crate) has_deferred_retention: bool,
-    /// Messages that arrived by then may have been aged by a wrong clock.
-    pub(crate) time_before_jump: Option<Time>,
+    /// The last jump of log time that may have come from a wrong clock.
+    pub(crate) time_jump: Option<std::ops::Range<Time>>,
 }
 
 impl Turn {
@@ -82,7 +82,7 @@ impl Turn {
             holds_moves: false,
             holds_fan_outs: false,
             has_deferred_retention: false,
-            time_before_jump: ledger.time_before_jump(),
+            time_jump: ledger.time_jump(),
         }
     }
 

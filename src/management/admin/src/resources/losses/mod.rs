@@ -1,4 +1,4 @@
-//! The record of losses (ADR 61).
+//! The record of losses (ADR 62).
 
 pub(crate) mod findings;
 
