@@ -19,17 +19,21 @@ def session(broker, name):
     return Mqtt(broker.ports["mqtt"], client_id=name, lasts_s=3600)
 
 
-def test_an_offline_session_keeps_a_long_backlog(own_isthmus):
-    with session(own_isthmus, "backend") as backend:
-        backend.subscribe("t")
-    with Mqtt(own_isthmus.ports["mqtt"], 4) as device:
-        burst = b"".join(
-            packet(PUBLISH, 2, text("t") + device.next_id() + b"m") for _ in range(500)
-        )
+def exceed_old_limit(port, topic):
+    """Publishes 101,000 messages."""
+    with Mqtt(port, 4) as device:
+        publishes = (packet(PUBLISH, 2, text(topic) + device.next_id() + b"m") for _ in range(500))
+        burst = b"".join(publishes)
         for _ in range(202):
             device.write(burst)
             for _ in range(500):
                 device.read(PUBACK)
+
+
+def test_an_offline_session_keeps_a_long_backlog(own_isthmus):
+    with session(own_isthmus, "backend") as backend:
+        backend.subscribe("t")
+    exceed_old_limit(own_isthmus.ports["mqtt"], "t")
     queue = "queues/%2F/mqtt-subscription-backendqos1"
     eventually(lambda: api(own_isthmus, "GET", queue)[1]["messages"] == 101_000)
 
@@ -70,3 +74,8 @@ def test_a_cluster_ends_an_abandoned_session_too(tmp_path, small_disk):
 
     with OnSmallDisks(tmp_path, STABLE_LEADER) as cluster:
         abandoned_session_ends(cluster.standby(), cluster.leader(), "frames")
+        evicted = discarded(cluster.leader(), "session_evicted")
+        cluster.kill(cluster.leader().number)
+        [loss] = api(cluster.leader(60), "GET", "losses")[1]
+        assert (loss["name"], loss["reason"]) == ("abandoned", "session_evicted")
+        assert loss["messages"] == evicted

@@ -240,6 +240,7 @@ def add_faults(system):
         ("sns_dropped", "lossy"): "urgent",
         ("sns_failing", "kept"): "warning",
         ("provider_failing", None): "urgent",
+        ("parked", "amq.parked.amq.sns.mobile.sms"): "warning",
         ("bridge_refused", "partner"): "urgent",
         ("bridge_failing", "nowhere"): "warning",
         ("unroutable", "amq.direct"): "warning",
@@ -275,7 +276,8 @@ def check_texts_and_filters(faulty):
     assert "region = 'us'" in found["unmatched_selector", "selective"]["reason"]
     assert "QueueDoesNotExist" in found["bridge_refused", "partner"]["reason"]
     assert "1 message was dropped" in found["sns_dropped", "lossy"]["reason"]
-    assert not any("delete" in one["advice"].lower() for one in found.values())
+    advice = [one["advice"] for (kind, _), one in found.items() if kind != "parked"]
+    assert not any("delete" in each.lower() for each in advice)
     if SOAK:
         assert "prefetch limit" in found["stuck", "hanging"]["reason"]
     about_source = faulty.findings("?kind=queue&vhost=%2F&name=to-partner")

@@ -43,7 +43,8 @@ class Reader:
         self.wait("idle", "running")
 
     def status(self):
-        return api(self.broker, "GET", f"bridges/{self.path}")[1]
+        status = api(self.broker, "GET", f"bridges/{self.path}")[1]
+        return status | status["counts"]
 
     def wait(self, *states):
         eventually(
@@ -52,9 +53,9 @@ class Reader:
         )
 
     def lose(self, count):
-        (vhost, name), before = self.path.split("/"), self.status()["gaps"]
+        (vhost, name), before = self.path.split("/"), self.status()
         publish(self.broker, vhost, name, 1)
-        eventually(lambda: self.status()["forwarded"] > 0 and self.status()["backlog"] == 0, WAIT_S)
+        eventually(lambda: self.status()["forwarded"] > before["forwarded"], WAIT_S)
         api(self.broker, "POST", f"bridges/{self.path}/pause", {})
         self.wait("paused")
         publish(self.broker, vhost, name, count)
@@ -65,7 +66,7 @@ class Reader:
         )
         api(self.broker, "DELETE", f"operator-policies/{self.path}")
         api(self.broker, "POST", f"bridges/{self.path}/resume", {})
-        eventually(lambda: self.status()["gaps"] > before, WAIT_S)
+        eventually(lambda: self.status()["gaps"] > before["gaps"], WAIT_S)
 
 
 @pytest.mark.single_node("starts a standalone broker from a backup")
@@ -86,8 +87,8 @@ def test_an_acknowledgement_covers_only_what_was_listed(tmp_path: Path) -> None:
             "overtaken",
             "2",
         ]
-        assert "acknowledged 3 messages of" in cli("audit-log list")
-        assert "no unacknowledged loss 9-1" in cli("losses acknowledge 9-1", code=2)
+        assert "acknowledged loss bridge feed with 3 messages" in cli("audit-log list")
+        assert "no unacknowledged loss 9-1" in cli("losses acknowledge 9-1", code=1)
         assert "no loss 1-6" in cli("losses acknowledge 1-6", code=1)
         assert ask(broker, "POST", "losses", {"ids": ["feed"]}).status == 400
         assert findings(broker)["stream_overtaken"] == "urgent"

@@ -111,14 +111,14 @@ def test_it_stays_stored_as_a_dead_letter_and_across_a_bridge(tmp_path):
                 channel.queue_declare(queue, durable=True)
             channel.basic_publish("", "jobs", b"job")
         broker.restart()
-        uri = "amqp://guest:guest@{}:{}".format(*broker.amqp)
-        shovel = {"src-queue": "dead", "dest-uri": uri, "dest-queue": "bridged"}
         with connect(broker) as connection:
             channel = connection.channel()
             channel.basic_reject(channel.basic_get("jobs")[0].delivery_tag, requeue=False)
             eventually(lambda: message_count(channel, "dead") == 1)
         broker.kill()
         broker.start()
+        uri = "amqp://guest:guest@{}:{}".format(*broker.amqp)
+        shovel = {"src-queue": "dead", "dest-uri": uri, "dest-queue": "bridged"}
         api(broker, "PUT", "parameters/shovel/%2F/bridge", {"value": shovel})
         with connect(broker) as connection:
             eventually(lambda: message_count(connection.channel(), "bridged") == 1)

@@ -13,6 +13,7 @@ from encrypted import run
 from rules import RULES
 from sites import until
 from state_converted import MixedPolicy
+from test_mqtt_backlogs import exceed_old_limit
 from versions import assert_kept
 
 # A test may have to wait for the other tests of its archive.
@@ -92,6 +93,20 @@ def test_a_data_directory_opens_whole(tmp_path, name):
         assert_restart_changes_nothing(deployment)
         deployment.kill()
         deployment.read_later()
+
+
+def test_mqtt_queues_lose_their_default_limit(tmp_path):
+    with unpacked(UNCONVERTED, tmp_path) as deployment:
+        deployment.start()
+        deployment.kill()
+        site, name = deployment.start().site, "mqtt-offline-sessions-log"
+        exceed_old_limit(site.ports["mqtt"], f"{name}/t")
+
+        def lengths():
+            queues = site.api("GET", "queues")
+            return [each["messages"] for each in queues if name in each["name"]]
+
+        until(lengths, lambda seen: seen == [101_001] * 3)
 
 
 def start_and_die(deployment, sync):

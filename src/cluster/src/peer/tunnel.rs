@@ -206,3 +206,45 @@ fn kind_of(error: &h2::Error) -> io::ErrorKind {
     let is_by_client = error.is_reset() && error.reason() != Some(INTERRUPTED);
     if is_by_client { io::ErrorKind::ConnectionReset } else { io::ErrorKind::NetworkDown }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    /// A tunnel with one stream, and that stream's ends at the standby and at the leader.
+    async fn forwarded() -> (Tunnel, TunnelStream, TunnelStream) {
+        let (near, far) = duplex(64 << 10);
+        let (accept, mut accepted) = mpsc::unbounded_channel();
+        let on_stream = move |stream| accept.send(stream).map_err(|_| io::ErrorKind::Other.into());
+        tokio::spawn(serve(Box::new(far), Arc::default(), on_stream));
+        let tunnel = Tunnel::start(Box::new(near), Arc::default()).await.expect("it starts");
+        let at_standby = tunnel.open().expect("it is open").await.expect("it is accepted");
+        (tunnel, at_standby, accepted.recv().await.expect("it has arrived"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_leader_learns_that_the_standby_has_ended_a_connection() {
+        let (_tunnel, at_standby, mut at_leader) = forwarded().await;
+        drop(at_standby);
+        assert_eq!(at_leader.read(&mut [0]).await.expect("the client has closed it"), 0);
+
+        let (_tunnel, at_standby, mut at_leader) = forwarded().await;
+        at_standby.status().interrupt();
+        drop(at_standby);
+        let read = at_leader.read(&mut [0]).await.expect_err("it is reset");
+        let written = at_leader.write(b"late").await.expect_err("it is reset");
+        assert_eq!([read.kind(), written.kind()], [io::ErrorKind::NetworkDown; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tunnel_that_answers_pings_is_never_silent() {
+        let (_tunnel, _at_standby, at_leader) = forwarded().await;
+        for _ in 0..50 {
+            sleep(PING_INTERVAL / 7).await;
+            assert!(!at_leader.status().health().is_silent());
+        }
+    }
+}

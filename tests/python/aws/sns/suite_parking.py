@@ -21,7 +21,7 @@ def parked(broker, topic, count):
 
 
 def messages(broker, path):
-    status, page = api(broker, "GET", f"{path}/messages")
+    status, page = ask(broker, "GET", f"{path}/messages")
     return page["messages"] if status == 200 else []
 
 
@@ -77,7 +77,7 @@ def test_a_missing_dead_letter_queue_parks_across_a_crash(tmp_path):
         assert api(broker, "POST", f"{path}/messages/act", RETURN)[1]["done"] == 3
         assert queue.messages(3) == list("abc")
         sns.unsubscribe(SubscriptionArn=arn)
-        eventually(lambda: api(broker, "GET", path)[0] == 404)
+        eventually(lambda: ask(broker, "GET", path)[0] == 404)
 
 
 def test_parked_notifications_need_the_permissions_of_their_subscription(broker, topic, name):

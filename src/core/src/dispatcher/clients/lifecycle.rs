@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
+use isthmus_model::loss::{Subject, SubjectKind};
 use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, DiscardReason, IfOpen, OpenSession, Reply,
@@ -153,7 +154,8 @@ impl ClientManager<'_> {
             self.queue_released(*queue);
         }
         if !key.client.starts_with(BRIDGE_CLIENT_PREFIX) {
-            self.stats.count_discards(why, client.notes.claims());
+            let subject = || Subject::new(SubjectKind::MqttClient, &key.vhost, &key.client);
+            self.stats.count_discards_of(subject, why, client.notes.claims());
         }
         for (stream, name) in client.notes.offsets() {
             if let Ok(stream) = self.catalog.topology().queue(&key.vhost, stream) {

@@ -82,7 +82,7 @@ fn a_connected_session_ends_only_once_it_stops_reading() {
     fill(&mut rig, &queue_of("device"), 9);
     report(&mut rig, 0, 50_000);
     let got = rig.got("device");
-    rig.settle("device", &got, Outcome::Accept);
+    rig.settle("device", Outcome::Accept, &got);
     rig.run();
     report(&mut rig, 0, 50_000);
     assert_eq!(evicted(&mut rig), [""; 0]);

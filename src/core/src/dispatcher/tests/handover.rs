@@ -115,6 +115,8 @@ fn a_non_durable_queue_survives_handovers_with_its_bindings_and_messages() {
     let mut rig = with_non_durable_queue(rig_with(&[]));
     rig.open("worker");
     rig.attach("worker", prefetching(1, "plain", 1));
+    rig.run();
+    assert_eq!(bodies(&rig.got("worker")), ["1"]);
     rig.hand_over();
     rig.open("app");
     rig.bind("app", "amq.fanout", "", "plain");

@@ -36,11 +36,6 @@ impl Turn {
         }
     }
 
-    /// Whether every member of the cluster runs this release.
-    pub(crate) fn has_newest_format(&self) -> bool {
-        self.format >= crate::FORMAT_NEWEST
-    }
-
     /// See [`crate::Dispatcher::kept_input`].
     pub(crate) fn kept_input(&self, ledger: &Ledger) -> KeptInput {
         let mut progress = ledger.settings().of_kind(SettingKind::Progress);

@@ -57,12 +57,8 @@ impl Turn {
     }
 
     /// Whether backlogs that nobody reads, of `held_bytes` together, are about to set off the disk
-    /// alarm or have done so. Never for less than 1 MiB, or an eighth of what fills the disk.
-    pub(crate) fn is_short_of_disk(&self, held_bytes: u64) -> bool {
-        self.is_short_of_disk_after(held_bytes, 0)
-    }
-
-    /// The same once the disk has reclaimed `freed_bytes` of deleted messages.
+    /// alarm or have done so, once the disk has reclaimed `freed_bytes` of deleted messages. Never for
+    /// less than 1 MiB, or an eighth of what fills the disk.
     pub(crate) fn is_short_of_disk_after(&self, held_bytes: u64, freed_bytes: u64) -> bool {
         self.headroom.is_short(held_bytes, freed_bytes)
     }

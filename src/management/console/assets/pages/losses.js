@@ -43,7 +43,7 @@ export function losses() {
   })
   const requested = table({ caption: 'Discarded on request in the last 24 hours', key, columns })
   const all = button('Acknowledge all shown', () => acknowledge(shown), { tag: 'policymaker' })
-  const more = el('p', { class: 'hint' })
+  const more = el('p', { class: 'muted' })
   all.hidden = more.hidden = requested.node.hidden = true
   return { title: 'Losses', actions: [all], content: [lost.node, more, requested.node],
     description: 'A loss that nobody asked for stays here until it is acknowledged.',

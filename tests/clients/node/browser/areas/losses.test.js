@@ -15,7 +15,7 @@ async function until(path, holds) {
 /** Lets retention remove `count` messages before the bridge `name` reads them. */
 async function lose(name, stream, count) {
   const bridge = `bridges/%2F/${encodeURIComponent(name)}`
-  const { gaps } = await s.api('GET', bridge)
+  const { gaps } = (await s.api('GET', bridge)).counts
   await s.api('POST', `${bridge}/pause`, {})
   await until(bridge, ({ state }) => state === 'paused')
   for (let n = 0; n < count; n++) await s.api('POST', 'exchanges/%2F/amq.default/publish', { routing_key: stream, payload: 'm' })
@@ -23,7 +23,7 @@ async function lose(name, stream, count) {
   await until(`streams/%2F/${stream}`, ({ messages }) => messages === 0)
   await s.api('DELETE', 'operator-policies/%2F/short')
   await s.api('POST', `${bridge}/resume`, {})
-  await until(bridge, (now) => now.gaps > gaps && now.state === 'idle')
+  await until(bridge, (now) => now.counts.gaps > gaps && now.state === 'idle')
 }
 
 test('losses are listed, and an acknowledgement leaves those that came after its dialog', async () => {
