@@ -338,6 +338,44 @@ export interface AccessResult {
   /** Why access is denied. */
   reason: string | null
 }
+export interface AcknowledgeLosses {
+  /** From the list. IDs that are acknowledged already are ignored. */
+  ids: string[]
+}
+export interface AcknowledgedLosses {
+  /** The IDs that had something left to acknowledge. */
+  acknowledged: string[]
+  /** What these objects have lost since they were listed. It is not acknowledged. */
+  remaining: RecordedLoss[]
+}
+/** What one object has lost for one reason. */
+export interface RecordedLoss {
+  /** The reason as a sentence. */
+  description: string
+  /** The last error. Only administrators see it. */
+  detail: string | null
+  /** In milliseconds since 1970. */
+  first_at: number
+  /** It changes with each further loss, so acknowledging it covers only this count. */
+  id: string
+  /** How often it happened, if the number of messages is unknown. */
+  incidents: number | null
+  /**
+   * queue, mqtt_client, subscription, bridge, query or delivery_stream; or others, for all
+   * objects that the record had no room to name.
+   */
+  kind: string
+  last_at: number
+  /** The messages that were lost; null if that is unknown. */
+  messages: number | null
+  /** The object may have been deleted since. */
+  name: string
+  reason: string
+  /** Whether a user has asked for these discards. They then need no acknowledgement. */
+  requested: boolean
+  /** Empty for the `others` of several virtual hosts. */
+  vhost: string
+}
 export interface ActOnMessages {
   /**
    * Selects all messages, unless another selection is given.
@@ -579,15 +617,23 @@ export interface BridgeStatus {
   /** How far it is behind a source with shards. */
   lag_seconds: number | null
   last_error: BridgeError | null
-  /** The time since its last gap, also across restarts and failovers. */
+  /** The time since its last gap, until that loss is acknowledged. */
   last_gap_seconds?: number | null
   last_progress_seconds: number
-  /** The same for dropping a message that it had already forwarded; accurate to a minute. */
+  /** The time since it received a message that it had already forwarded, for at least a day. */
   last_return_seconds?: number | null
   name: string
   node: string
   oldest_seconds: number | null
   owner: string | null
+  /**
+   * Messages that wait for an operator, for example because they may be in a loop.
+   *
+   * @default 0
+   */
+  parked: number
+  /** The queue with these messages, if it exists. */
+  parking_queue?: string | null
   /** Messages per second. */
   rate: number
   /** Why it is not running. */
@@ -644,6 +690,8 @@ export interface BrowsedMessage {
   decoded?: DecodedBody | null
   deduplication_id?: string | null
   delivery_count: number
+  /** Why the broker has parked or dead-lettered it. */
+  error?: string | null
   exchange: string
   group_id?: string | null
   lossy_values?: LossyValue[]
@@ -2766,6 +2814,7 @@ export interface Overview {
 }
 /** The messages in one queue, or in all queues and streams. */
 export interface QueueLengths {
+  /** Ready, unacknowledged and delayed messages, including those that wait for a retry. */
   messages: number
   messages_details: RateDetails
   messages_ready: number
@@ -2792,6 +2841,14 @@ export interface Parameter {
   name: string
   value: unknown
   vhost: string
+}
+/** The messages that the broker has given up on, and keeps for an operator. */
+export interface ParkedMessages {
+  messages: number
+  /** The queue in which they can be browsed, redriven and deleted. */
+  queue: string
+  /** Whether their source refuses new messages, because they would set off the disk alarm. */
+  refuses_publishers: boolean
 }
 export interface Permission {
   configure: string
@@ -3238,6 +3295,7 @@ export interface Queue {
   message_bytes_unacknowledged: number
   /** Absent until the first message. */
   message_stats?: MessageStats | null
+  /** Ready, unacknowledged and delayed messages, including those that wait for a retry. */
   messages: number
   messages_details: RateDetails
   /** Absent for streams. */
@@ -3307,8 +3365,9 @@ export interface QueueDetails {
   message_bytes_unacknowledged: number
   /** Absent until the first message. */
   message_stats?: MessageStats | null
+  /** Ready, unacknowledged and delayed messages, including those that wait for a retry. */
   messages: number
-  /** Absent for exclusive queues. */
+  /** The part of `messages` that waits for a delay or a retry. Absent for exclusive queues. */
   messages_delayed?: number | null
   messages_details: RateDetails
   /** Absent for streams. */
@@ -3328,6 +3387,8 @@ export interface QueueDetails {
   online?: string[] | null
   operator_policy: string | null
   owner_pid_details?: QueueOwner | null
+  /** Absent if it has no parked messages. */
+  parked?: ParkedMessages | null
   policy: string | null
   /** Absent for streams. */
   pollers?: number | null
@@ -3995,6 +4056,8 @@ export interface StreamMessage {
   decoded?: DecodedBody | null
   deduplication_id?: string | null
   delivery_count: number
+  /** Why the broker has parked or dead-lettered it. */
+  error?: string | null
   exchange: string
   group_id?: string | null
   lossy_values?: LossyValue[]
@@ -4167,6 +4230,14 @@ export interface TopicSubscription {
   failed_attempts: number
   id: string
   last_error: string | null
+  /**
+   * Messages that could not be delivered, and wait for an operator.
+   *
+   * @default 0
+   */
+  parked: number
+  /** The queue with these messages, if it exists. */
+  parking_queue: string | null
   paused: boolean
   pending_confirmation: boolean
   /** `blocked`, or else `last_error`. */
@@ -4208,6 +4279,14 @@ export interface TopicSubscriptionDetails {
   failed_attempts: number
   id: string
   last_error: string | null
+  /**
+   * Messages that could not be delivered, and wait for an operator.
+   *
+   * @default 0
+   */
+  parked: number
+  /** The queue with these messages, if it exists. */
+  parking_queue: string | null
   paused: boolean
   pending_confirmation: boolean
   /** `blocked`, or else `last_error`. */
@@ -4259,7 +4338,7 @@ export interface TrashPreview {
   /** Why it cannot be restored. */
   reason: string | null
   retention_seconds: number
-  /** Messages that are only in memory, and are never kept. */
+  /** Messages that are not kept, because the queue's policy has `transient-messages=memory`. */
   transient_messages: number
 }
 export interface TrashRestore {

@@ -216,7 +216,8 @@ def test_header_defaults_survive_a_restart(own_isthmus: Broker) -> None:
         assert len(client.drain(client.receiver("q"))) == 2
         own_isthmus.kill()
     with connect(own_isthmus.start().ports["amqp"], properties={"product": "QpidJMS"}) as client:
-        [kept] = [each.message for each in client.drain(client.receiver("q"))]
+        without_header, kept = [each.message for each in client.drain(client.receiver("q"))]
+        assert (without_header.body, without_header.durable) == ("no header", False)
         assert (kept.body, kept.durable, kept.priority, kept.ttl) == (
             {"a": 1},
             True,

@@ -87,7 +87,7 @@ def test_an_acknowledgement_covers_only_what_was_listed(tmp_path: Path) -> None:
             "overtaken",
             "2",
         ]
-        assert "acknowledged loss bridge feed with 3 messages" in cli("audit-log list")
+        assert "acknowledged loss bridge feed in / with 3 messages" in cli("audit-log list")
         assert "no unacknowledged loss 9-1" in cli("losses acknowledge 9-1", code=1)
         assert "no loss 1-6" in cli("losses acknowledge 1-6", code=1)
         assert ask(broker, "POST", "losses", {"ids": ["feed"]}).status == 400

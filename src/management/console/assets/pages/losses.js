@@ -48,8 +48,8 @@ export function losses() {
   return { title: 'Losses', actions: [all], content: [lost.node, more, requested.node],
     description: 'A loss that nobody asked for stays here until it is acknowledged.',
     refresh: async () => {
-      /** @type {Api.RecordedLoss[][]} */
-      const [unacknowledged, discarded] = await Promise.all([get('losses'), get('losses?requested=true')])
+      const [unacknowledged, discarded] = /** @type {Api.RecordedLoss[][]} */ (
+        await Promise.all([get('losses'), get('losses?requested=true')]))
       shown = unacknowledged.slice(0, SHOWN_MAX)
       lost.update(shown)
       requested.update(discarded.slice(0, SHOWN_MAX))
