@@ -174,12 +174,12 @@ impl MqttSession {
         let Some((lane, resuming)) = lane.zip(self.resuming.as_ref()) else { return false };
         let key = delivery.routing_key(offset);
         let topic = swapped_text(key);
-        let wants = |(text, options): (&Box<str>, &Options)| {
+        let wants = |text: &str, options: &Options| {
             options.lane() == lane
                 && Filter::parse(text).is_ok_and(|it| it.group.is_none() && it.matches(&topic))
         };
         resuming.suspended.restarting.contains(&lane)
-            || resuming.suspended.by_filter.iter().any(wants)
+            || resuming.suspended.by_filter.iter().any(|(text, options)| wants(text, options))
                 && !self.subscriptions.filters.matches_in(lane, key)
     }
 

@@ -80,7 +80,7 @@ def test_an_administrator_repairs_a_policy_that_needs_a_vpc(broker: Broker, queu
 def test_a_queue_without_a_policy_can_refuse_sns(migrated: Signer, name: str) -> None:
     topic, queue = subscribed(migrated, name)
     migrated.sns.publish(TopicArn=topic, Message="dropped")
-    eventually(lambda: api(migrated.broker, "GET", f"topics/%2F/{name}")[1]["subscriptions"][0]["dropped"])
+    eventually(lambda: api(migrated.broker, "GET", f"topics/%2F/{name}")[1]["subscriptions"][0]["parked"])
     protect(migrated.sqs, queue, allow(Principal=SNS, **when("StringEquals", "aws:SourceOrgID", "o-1")))
     migrated.sns.publish(TopicArn=topic, Message="allowed")
     assert bodies(migrated.sqs.receive_message(QueueUrl=queue, WaitTimeSeconds=10)) == ["allowed"]
@@ -94,7 +94,7 @@ def test_deliveries_follow_the_tags_of_the_queue(broker: Broker, name: str) -> N
     admin.sns.publish(TopicArn=topic, Message="open")
     admin.sqs.untag_queue(QueueUrl=queue, TagKeys=["open"])
     admin.sns.publish(TopicArn=topic, Message="closed")
-    eventually(lambda: api(broker, "GET", f"topics/%2F/{name}")[1]["subscriptions"][0]["dropped"])
+    eventually(lambda: api(broker, "GET", f"topics/%2F/{name}")[1]["subscriptions"][0]["parked"])
     assert bodies(admin.sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10)) == ["open"]
 
 

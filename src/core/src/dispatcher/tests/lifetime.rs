@@ -243,7 +243,8 @@ fn conditional_deletes_are_refused_when_unmet() {
 
 #[test]
 fn a_queue_is_not_empty_whatever_the_state_of_its_message() {
-    let states: [(&str, fn(&mut Rig)); 4] = [
+    type Prepare = fn(&mut Rig);
+    let states: [(&str, Prepare); 4] = [
         ("uncommitted", |_| {}),
         ("unacknowledged", |rig| {
             rig.attach("anna", prefetching(1, "q", 1));

@@ -157,7 +157,8 @@ fn clients_may_reconnect_after_a_failover() {
 
 #[test]
 fn a_will_waits_for_two_keep_alives_after_a_crash_but_not_after_a_handover() {
-    let endings: [(fn(&mut Rig), u64); 2] = [(Rig::crash, 125_000), (Rig::hand_over, 5_000)];
+    type End = fn(&mut Rig);
+    let endings: [(End, u64); 2] = [(Rig::crash, 125_000), (Rig::hand_over, 5_000)];
     for (end_term, wait_ms) in endings {
         let mut rig = rig();
         let mut open = with_will(passing("c"), "gone", 0);

@@ -82,7 +82,7 @@ pub(super) fn around(
         if crossed > 0 && !is_move {
             cx.meter.note_return(message.properties.message_id.as_ref());
             cx.record_loss(isthmus_model::loss::LossReason::BridgeLoop, 1);
-            return suspect(message, "this bridge has already forwarded it".to_owned());
+            return suspect(message, "this bridge has already forwarded it");
         }
         if crossed > 0 || goes_back {
             return Fate::Drop(Discard::Echo);
@@ -90,7 +90,7 @@ pub(super) fn around(
         match visited.len() {
             count if count < hops => {}
             _ if cx.definition.sets_hops => return Fate::Drop(Discard::HopLimit),
-            count => return suspect(message, format!("it has crossed {count} bridges")),
+            count => return suspect(message, &format!("it has crossed {count} bridges")),
         }
     }
     let limit = match heard_at {
@@ -113,7 +113,7 @@ pub(super) fn around(
     Fate::Forward
 }
 
-fn suspect(message: &mut Message, why: String) -> Fate {
+fn suspect(message: &mut Message, why: &str) -> Fate {
     message.rejection = Some(format!("{SUSPECTED}{why}"));
     Fate::Park
 }

@@ -38,7 +38,7 @@ impl Locked<'_> {
             holds.entry(&source.stream).and_modify(|it| *it = next.min(*it)).or_insert(next);
         }
         for (buffer, next) in holds {
-            let next = Some(next).filter(|_| !checkpoint.is_finished);
+            let next = (!checkpoint.is_finished).then_some(next);
             let hold = StreamOp::ResetOffset(offset_name(&self.query.key), next);
             client.ask_stream(buffer, hold).await?;
         }
