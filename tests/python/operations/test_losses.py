@@ -22,7 +22,9 @@ def losses(broker: Broker, query: str = "") -> list[tuple[str, str, str, int | N
 
 
 def findings(broker: Broker) -> dict[str, str]:
-    return {it["kind"]: it["severity"] for it in api(broker, "GET", "findings")[1]["findings"]}
+    """Leaves out those of streams, which also report for a while that any consumer was overtaken."""
+    found = api(broker, "GET", "findings")[1]["findings"]
+    return {it["kind"]: it["severity"] for it in found if it["about"]["kind"] != "stream"}
 
 
 def publish(broker: Broker, vhost: str, queue: str, count: int) -> None:
