@@ -60,7 +60,9 @@ def test_a_query_has_the_current_permissions_of_its_owner(sql):
     sql.wait_caught_up("own.q", may_fail=True)
     assert sql.read("own.out") == [{"n": 1}, {"n": 2}]
     sql.api("DELETE", "users/anna")
-    assert "the owner 'anna' does not exist" in wait_error(sql, "own.q")
+    # A check that is under way reports a missing permission first.
+    sql.wait("own.q", lambda query: "the owner 'anna' does not exist" in str(query.get("error")),
+             may_fail=True)
 
 
 def test_topic_permissions_apply_to_filters_and_to_each_result(sql):
