@@ -49,12 +49,12 @@ test('task: find a message that a consumer holds', async (t) => {
 
 test('task: see why messages are parked, and redrive them', async (t) => {
   const channel = await filled(t, 'unused', [])
-  await channel.assertQueue('invoices', { deadLetterExchange: MARKUP })
-  channel.sendToQueue('invoices', Buffer.from('invoice 17'), { persistent: true })
+  await channel.assertQueue('statements', { deadLetterExchange: MARKUP })
+  channel.sendToQueue('statements', Buffer.from('statement 17'), { persistent: true })
   await channel.waitForConfirms()
-  channel.reject(await channel.get('invoices'), false)
-  await channel.checkQueue('invoices')
-  await open(ui.page, 'queues/%2F/invoices')
+  channel.reject(await channel.get('statements'), false)
+  await channel.checkQueue('statements')
+  await open(ui.page, 'queues/%2F/statements')
   await ui.page.getByRole('tab', { name: 'Parked' }).click()
   await sees(`the dead-letter exchange '${MARKUP}' does not exist`)
   await checkPage(ui.page)
@@ -62,7 +62,7 @@ test('task: see why messages are parked, and redrive them', async (t) => {
   await press('Redrive')
   await submit('Redrive')
   await sees('No messages are parked')
-  assert.equal(String((await channel.get('invoices')).content), 'invoice 17')
+  assert.equal(String((await channel.get('statements')).content), 'statement 17')
 })
 
 test('task: pause a queue and resume it', async (t) => {
