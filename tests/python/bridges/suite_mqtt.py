@@ -104,7 +104,8 @@ def test_what_mqtt_cannot_carry_is_dead_lettered(near: Site, far: Client, name: 
 def test_only_a_topic_without_subscribers_drops(near: Site, far: Client, name: str, exchange: str, result: str) -> None:
     near.bridge(name, src_protocol="mqtt", src_uri=far.uri("mqtt"), src_topics=name, dest_exchange=exchange)
     near.wait_open(name)
-    far.publish(name, [b"a"], "amq.topic")
+    with Device(far.ports["mqtt"]) as device:
+        device.publish(name, b"a", 1)
     near.wait(name, **{"unroutable": 0, "rejected": 0, result: 1})
 
 
