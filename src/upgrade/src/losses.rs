@@ -126,10 +126,10 @@ mod tests {
             stream(losses),
         ];
         let mut ledger = Ledger::new();
-        ledger.apply(&LogEntry { time: Time(70), facts: stored });
+        ledger.apply(&LogEntry { time: Time::from_millis(70), facts: stored });
         let facts = convert(&ledger);
         assert!(facts.contains(&stream(json!({ "last_rollback_ms": 50, "reloaded": 9 }))));
-        ledger.apply(&LogEntry { time: Time(70), facts });
+        ledger.apply(&LogEntry { time: Time::from_millis(70), facts });
         let shown = Row::all(ledger.settings()).map(|Row { loss, last_ms, .. }| {
             let Loss { subject, reason, count, replay_from_ms, .. } = loss;
             format!("{} {} {count} {last_ms} {replay_from_ms:?}", subject.name, reason.label())
