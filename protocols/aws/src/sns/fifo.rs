@@ -178,7 +178,12 @@ async fn park(
             }
             Err(error) => {
                 let (topic, reason) = (&topic.arn, &*error.message);
-                tracing::warn!(topic, reason, "SNS FIFO topic waits to park a refused message");
+                tracing::warn!(
+                    topic,
+                    reason,
+                    "SNS FIFO topic has paused delivery: a full queue rejected a message that \
+                     cannot be parked yet. Free disk space, or finish upgrading the cluster"
+                );
                 tokio::time::sleep(Duration::from_millis(HELD_MS)).await;
             }
         }

@@ -63,7 +63,10 @@ impl Engine {
             if !is_forced {
                 return Err(HandOverError::NoSpace);
             }
-            tracing::warn!("transient messages are lost: the disks are full");
+            tracing::warn!(
+                "not enough disk space to store all transient messages and non-durable queues; \
+                 those that do not fit are lost. Free disk space before the next stop or transfer"
+            );
         }
         let mut bytes = 0;
         for promotion in promotions {
