@@ -265,7 +265,7 @@ impl Membership {
         if !is_replaced {
             return heir;
         }
-        let is_working = can_hand_over(&self.member.health().own());
+        let is_working = can_hand_over(&self.member);
         let _closed = if is_working { Some(self.barrier.close(is_leaving).await?) } else { None };
         let chosen = heir?;
         // Chosen again, because it may have failed meanwhile.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isthmus_cluster::member::{ClusterStatus, Member, MemberId, PeerStatus, Role};
-use isthmus_cluster::peer::{Condition, Fitness, Problem};
+use isthmus_cluster::peer::{Fitness, Problem};
 
 /// How many entries the next leader may lack: those that are in flight under load.
 const LAG_MAX: u64 = 64;
@@ -43,7 +43,10 @@ pub(super) fn fitness(member: &Member, id: MemberId) -> Fitness {
 }
 
 /// Whether a leader can still commit the entries of a handover. A full disk has its reserve for that.
-pub(super) fn can_hand_over(own: &Condition) -> bool {
+pub(super) fn can_hand_over(member: &Member) -> bool {
+    let mut own = member.health().own();
+    // Its condition can be from before its peers connected. A lease proves that it has a majority.
+    own.progress.is_isolated &= !member.lease().holds();
     own.fitness() >= Fitness::Degraded || own.problems().next() == Some(Problem::FullDisk)
 }
 

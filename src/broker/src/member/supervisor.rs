@@ -175,12 +175,13 @@ impl Supervisor {
 
     async fn step_down(&mut self, term: u64, successor: MemberId, why: impl Display) {
         let own = self.member.health().own();
-        if can_hand_over(&own) && self.barrier.is_closed() {
+        let can_hand_over = can_hand_over(&self.member);
+        if can_hand_over && self.barrier.is_closed() {
             return;
         }
         tracing::warn!(successor = successor.node(), "this node is stepping down: {why}");
         (self.confirmations, self.old_confirmations) = (0, 0);
-        if can_hand_over(&own) {
+        if can_hand_over {
             // In the background, so that this node still escapes at once if it fails meanwhile.
             let (barrier, member) = (self.barrier.clone(), self.member.clone());
             let handover = async move {
