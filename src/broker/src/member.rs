@@ -81,6 +81,9 @@ const SLOW_ELECTION: Duration = Duration::from_secs(10);
 /// How long a drain waits for its committed state to be published.
 const DRAIN_PUBLISHED_WITHIN: Duration = Duration::from_secs(5);
 
+/// How soon a voter has stopped after the leader has let it go.
+const VOTER_STOPS_WITHIN: Duration = Duration::from_secs(1);
+
 /// The longest time between health reports, on which readiness depends.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
@@ -236,6 +239,27 @@ impl Membership {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
+    /// Whether [`Membership::will_stop`] was called.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    /// Ends the term as a handover does, because a voter is about to take the majority away.
+    pub async fn prepare_for_outage(&self) {
+        if !can_hand_over(&self.member) {
+            return;
+        }
+        let (barrier, (tell, told)) = (self.barrier.clone(), oneshot::channel::<()>());
+        isthmus_tasks::reported("leader-transfer", async move {
+            let _closed = barrier.close(true).await;
+            drop(tell);
+            // A new term would accept transient messages for as long as the voter still runs.
+            tokio::time::sleep(VOTER_STOPS_WITHIN).await;
+        })
+        .spawn();
+        told.await.ok();
+    }
+
     /// Hands leadership to `to`, or to the fittest member; returns once it leads.
     ///
     /// # Errors
@@ -246,7 +270,7 @@ impl Membership {
         to: Option<MemberId>,
         timeout: Duration,
     ) -> Result<MemberId, HandOverError> {
-        let is_leaving = self.is_leaving.load(Ordering::Relaxed);
+        let is_leaving = self.is_leaving();
         let mut role_state = self.member.role_state();
         let term = role_state.borrow().term;
         if is_leaving {
@@ -328,7 +352,7 @@ impl Membership {
             };
             let heir = heir.ok_or(HandOverError::Nobody)?;
             let id = heir.peer.id;
-            let problem = objection(&self.member, id, self.is_leaving.load(Ordering::Relaxed));
+            let problem = objection(&self.member, id, self.is_leaving());
             let is_cut_off = to.is_some()
                 && self.member.health().is_reachable(id)
                 && (self.member.cannot_connect(id, status.id)

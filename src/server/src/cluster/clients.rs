@@ -151,6 +151,13 @@ impl Clients {
         self.disconnect_forwarded();
     }
 
+    /// Lets the leader store its memory, if it has no majority once this node has stopped.
+    pub(crate) async fn announce_stop(&self, broker: &Broker) {
+        if let Some((way, membership)) = self.0.as_ref().zip(broker.membership()) {
+            super::leaving::announce(membership, &way.dialer).await;
+        }
+    }
+
     /// Completes at the first change of leadership after this call.
     pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
         let watched = self.0.as_ref().map(|way| {

@@ -37,6 +37,8 @@ pub(super) enum Question {
         /// The time to spread that over.
         within: Duration,
     },
+    /// I am stopping, and you have no majority without me: store what you have in memory.
+    StoreMemory,
     /// I am your replica, and your log contradicts an entry that I have committed.
     Diverged,
     /// How are your memory and disk?
@@ -82,6 +84,8 @@ pub(super) enum Answer {
     Belongs(bool),
     /// To [`Question::CloseClients`].
     ClosingClients,
+    /// To [`Question::StoreMemory`]: the leader needs the asking node no longer.
+    MayStop,
     /// To [`Question::Diverged`]: the cluster serves no more clients.
     Drained,
     /// To [`Question::Stats`]: what the management API shows of the node.
@@ -119,6 +123,9 @@ pub(super) struct Hello {
     pub(super) last_term: Option<u64>,
     /// Whether it stores new data unencrypted.
     pub(super) is_unencrypted: bool,
+    /// Whether it is stopping. Release 0.5 does not say.
+    #[serde(default)]
+    pub(super) is_leaving: bool,
 }
 
 /// Sends a request to the node at `addr`.

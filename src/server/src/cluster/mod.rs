@@ -15,6 +15,7 @@ mod control;
 mod forming;
 mod http;
 mod identity;
+mod leaving;
 mod logins;
 mod others;
 mod peers;

@@ -143,6 +143,7 @@ impl Handling {
             last,
             last_term,
             is_unencrypted,
+            is_leaving: membership.is_some_and(Membership::is_leaving),
         }
     }
 
@@ -187,6 +188,12 @@ impl Handling {
                 None => refused(STARTS),
             },
             Question::LogLevel(operation) => Answer::LogLevel(ProcessFilter.apply(&operation)),
+            Question::StoreMemory => {
+                if let Some(membership) = self.broker.get().and_then(Broker::membership) {
+                    membership.prepare_for_outage().await;
+                }
+                Answer::MayStop
+            }
             Question::Diverged => self.drain_for(from).await,
             Question::CloseClients { within } => {
                 // Removed, so that the member can forward clients again after its restart.

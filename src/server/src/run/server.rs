@@ -224,6 +224,7 @@ impl Server {
         self.management.api.flush_audit_log().await;
         self.leader_services.stop().await;
         self.background.shutdown().await;
+        self.clients.announce_stop(self.broker.inner()).await;
         self.broker.inner().finish_requests().await;
         self.broker.stop().await;
         if let Some(traces) = self.traces {
