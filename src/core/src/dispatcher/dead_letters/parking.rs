@@ -102,6 +102,11 @@ impl DeadLetters<'_> {
         let (vhost, source) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
         let reason = self.reason_in_words(queue, why, annotations);
         let (parking, is_new) = self.topology_editor().ensure_parking_queue(&vhost, &source)?;
+        for death in annotations.deaths.iter().skip(1) {
+            if let Ok(earlier) = self.catalog.topology().queue(&vhost, &death.queue) {
+                self.queues.note_parked_via(parking, earlier.id);
+            }
+        }
         if is_new {
             self.stats.warn(Warning::Parked { vhost, queue: source, reason: reason.clone() });
         }

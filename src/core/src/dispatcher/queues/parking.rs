@@ -1,7 +1,7 @@
 //! The queues of parked messages, and the refusal of publishers whose parked messages fill the disk
 //! (ADR 61).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,9 @@ const PERIOD: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(super) struct Parking {
     pub(super) queues: BTreeSet<QueueId>,
+    /// For each of them, the queues that have dead-lettered its messages to its source in this term.
+    /// Dead letters are never refused, so the publishers to hold back are theirs.
+    upstream: BTreeMap<QueueId, BTreeSet<QueueId>>,
     /// The queues that refuse publishers.
     refusing: Vec<QueueId>,
     /// In monotonic time.
@@ -70,6 +73,18 @@ impl Queues {
         !self.parking.queues.is_empty()
     }
 
+    /// Notes that a message in the queue `parking` had died in the queue `earlier`.
+    pub(crate) fn note_parked_via(&mut self, parking: QueueId, earlier: QueueId) {
+        self.parking.upstream.entry(parking).or_default().insert(earlier);
+    }
+
+    fn forget_deleted_upstream(&mut self) {
+        self.parking.upstream.retain(|parking, earlier| {
+            earlier.retain(|id| self.table.contains_key(id));
+            self.parking.queues.contains(parking)
+        });
+    }
+
     fn set_refusing(&mut self, ids: Vec<QueueId>) {
         let before = std::mem::replace(&mut self.parking.refusing, ids);
         let now = self.parking.refusing.iter().map(|id| (*id, true));
@@ -106,6 +121,7 @@ impl Dispatcher {
     fn check_parking(&mut self, ledger: &Ledger) {
         let next_check = self.turn.clock.monotonic + PERIOD;
         self.queues.parking.next_check = next_check;
+        self.queues.forget_deleted_upstream();
         let mut refusing = Vec::new();
         if let Some(headroom) = self.turn.disk_headroom().filter(|it| *it < MARGIN_BYTES_MAX) {
             let size = |id: &QueueId| Some((*id, ledger.queue(*id)?.stored_bytes()));
@@ -113,6 +129,7 @@ impl Dispatcher {
             for queue in too_large(&sizes, headroom).filter_map(|id| self.queues.get(id)) {
                 let source = parked_from(&queue.def.name)
                     .and_then(|name| self.catalog.topology().queue(&queue.vhost, name).ok());
+                refusing.extend(self.queues.parking.upstream.get(&queue.id).into_iter().flatten());
                 // A bridge parks messages that were in no queue here.
                 refusing.extend(source.map(|entry| entry.id).into_iter().chain([queue.id]));
             }

@@ -191,6 +191,29 @@ fn near_the_disk_alarm_only_the_source_refuses_publishers() {
 }
 
 #[test]
+fn near_the_disk_alarm_a_queue_that_dead_letters_to_the_source_refuses_publishers_too() {
+    let mut rig = with(queue_with("q", |options| {
+        options.dead_letter_exchange = Some("".into());
+        options.dead_letter_routing_key = Some("retry".into());
+    }));
+    let retry = queue_with("retry", |options| {
+        options.dead_letter_exchange = Some("dlx".into());
+        options.message_ttl_ms = Some(100);
+    });
+    rig.declare("anna", retry);
+    fail(&mut rig, [durable("q", "x".repeat(2 << 20))], Outcome::Reject);
+    rig.after_ms(1000);
+    assert_eq!(rig.counts("amq.parked.retry"), (1, 0));
+    for (headroom, accepted) in [(1 << 19, 0), (1 << 30, 1)] {
+        rig.dispatcher.set_disk_headroom(Some(headroom));
+        rig.after_ms(1000);
+        rig.publish("anna", [durable("q", "a")]);
+        rig.run();
+        assert_eq!(rig.drain("q").len(), accepted, "{headroom}");
+    }
+}
+
+#[test]
 fn what_a_jump_of_the_clock_expires_is_parked() {
     for (downtime_ms, expected) in [(2 * DAY_MS, 0), (400 * DAY_MS, 2)] {
         let mut rig = with(queue("other"));
