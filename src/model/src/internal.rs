@@ -75,6 +75,12 @@ pub const FEDERATION_PREFIX: &str = "federation: ";
 /// The queue for messages that would otherwise be lost because they have crossed a link.
 pub const LINK_DEAD_LETTERS: &str = "federation.dead-letters";
 
+/// The argument that marks a stream which a service has created for its users.
+pub const CREATED_FOR: &str = "x-created-for";
+
+/// Its value for the rejected records of a query.
+pub const FOR_QUERY: &str = "query";
+
 /// The argument with which a bridge marks its buffer. It is false on a stream whose size a user chose.
 pub const BRIDGE_BUFFER: &str = "x-isthmus-bridge-buffer";
 

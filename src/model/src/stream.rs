@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::internal::{CREATED_FOR, FOR_QUERY};
 use crate::shards::{NewSuperStream, ShardMap};
 use crate::{Batch, ConsumerId, QueueDef, QueueId, Sequence, Table, Token, Value};
 
@@ -208,9 +209,11 @@ impl StreamOptions {
     /// The settings in the arguments of a declaration that has been validated.
     pub fn of(arguments: &Table) -> StreamOptions {
         let number = |name| u64::try_from(arguments.get(name)?.as_i64()?).ok();
+        // Releases before 0.6 gave a query's rejected records limits that nobody had asked for.
+        let has_limits = arguments.get(CREATED_FOR).and_then(Value::as_str) != Some(FOR_QUERY);
         StreamOptions {
-            age_ms_max: arguments.get(MAX_AGE).and_then(parse_max_age),
-            bytes_max: number("x-max-length-bytes"),
+            age_ms_max: arguments.get(MAX_AGE).and_then(parse_max_age).filter(|_| has_limits),
+            bytes_max: number("x-max-length-bytes").filter(|_| has_limits),
             segment_bytes_max: number(SEGMENT_BYTES),
             filter_bytes: number(FILTER_BYTES).and_then(|bytes| bytes.try_into().ok()),
         }

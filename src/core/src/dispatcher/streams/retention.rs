@@ -116,7 +116,10 @@ impl Stream {
         let is_default = self.options.bytes_max == Some(BRIDGE_BUFFER_BYTES.unsigned_abs());
         match &self.hold {
             Hold::Bridge(name) if is_default => {
-                self.offsets.get(&**name).map_or(Sequence::MAX, |next| sequence_of(*next))
+                // With `x-stream-consumer-name`, the bridge's offset has a name that a user chose.
+                let lowest = || self.offsets.iter().map(|(_, next)| next).min();
+                let next = self.offsets.get(&**name).or_else(lowest);
+                next.map_or(Sequence::MAX, |next| sequence_of(*next))
             }
             _ => self.trim_limit(),
         }
@@ -202,7 +205,25 @@ impl StreamManager<'_> {
 
 #[cfg(test)]
 mod tests {
+    use isthmus_model::internal::{CREATED_FOR, FOR_QUERY};
+
     use super::*;
+
+    #[test]
+    fn the_rejected_records_of_an_earlier_release_have_no_limits() {
+        let mut def = QueueDef::stream("totals.rejected".into());
+        def.arguments.0.extend([
+            ("x-max-age".to_owned(), Value::String("7D".to_owned())),
+            ("x-max-length-bytes".to_owned(), Value::Int(1 << 30)),
+        ]);
+        let limits = |def: &QueueDef| {
+            let options = Stream::new(def).options;
+            (options.age_ms_max, options.bytes_max)
+        };
+        assert_eq!(limits(&def), (Some(7 * 86_400_000), Some(1 << 30)), "a user's stream");
+        def.arguments.0.push((CREATED_FOR.to_owned(), Value::String(FOR_QUERY.to_owned())));
+        assert_eq!(limits(&def), (None, None));
+    }
 
     #[test]
     fn only_the_default_size_of_its_own_buffer_waits_for_a_bridge() {
@@ -217,6 +238,7 @@ mod tests {
         };
         assert_eq!(limit("bridge.b", BRIDGE_BUFFER_BYTES, None), sequence_of(7));
         assert_eq!(limit("bridge.b", BRIDGE_BUFFER_BYTES, Some(false)), Sequence::MAX);
+        assert_eq!(limit("bridge.c", BRIDGE_BUFFER_BYTES, None), sequence_of(7), "another name");
         assert_eq!(limit("bridge.b", 1 << 20, None), Sequence::MAX);
         assert_eq!(limit("events", BRIDGE_BUFFER_BYTES, None), Sequence::MAX);
     }

@@ -454,7 +454,10 @@ impl Reader<'_> {
                         Value::String("reject-publish".to_owned()),
                     ));
                     limits.0.push((BRIDGE_BUFFER.to_owned(), Value::Bool(true)));
-                } else if is_local && queue.arguments.get("x-max-length-bytes").is_some() {
+                } else if !is_local {
+                    // Another broker would also remove messages that the bridge has not forwarded.
+                    limits.0.clear();
+                } else if queue.arguments.get("x-max-length-bytes").is_some() {
                     limits.0.push((BRIDGE_BUFFER.to_owned(), Value::Bool(false)));
                 }
                 limits.merge(&queue.arguments);

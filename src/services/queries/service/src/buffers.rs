@@ -3,28 +3,18 @@
 use std::sync::Arc;
 
 use isthmus_broker::Client;
+use isthmus_model::internal::{CREATED_FOR, FOR_QUERY};
 use isthmus_model::stream::MAX_AGE;
 use isthmus_model::{Command, QueueDef, TopologyChange, Value};
 
 use crate::Error;
 
-/// The retention of rejected records, and of a preview's input.
-const RETENTION: &str = "7D";
-const RETENTION_BYTES: i64 = 1 << 30;
+/// The retention of a preview's input.
+const PREVIEW_RETENTION: &str = "7D";
 const PREVIEW_RETENTION_BYTES: i64 = 16 << 20;
-
-/// Marks a stream of rejected records that the service has created.
-const CREATED_FOR: &str = "x-created-for";
 
 pub(crate) async fn change(client: &Client, change: TopologyChange) -> Result<(), Error> {
     Ok(client.ask(|token| Command::Topology { token, change }).await.map(drop)?)
-}
-
-fn with_retention(name: Arc<str>, bytes: i64) -> QueueDef {
-    let mut def = QueueDef::stream(name);
-    def.arguments.0.push((MAX_AGE.to_owned(), Value::String(RETENTION.to_owned())));
-    def.arguments.0.push(("x-max-length-bytes".to_owned(), Value::Int(bytes)));
-    def
 }
 
 /// Creates a buffer, unless it exists. That of a query keeps each message until it is released.
@@ -36,16 +26,19 @@ pub(crate) async fn declare(
     if client.describe_stream(name).await.is_ok() {
         return Ok(());
     }
-    let def = match is_preview {
-        true => with_retention(Arc::clone(name), PREVIEW_RETENTION_BYTES),
-        false => QueueDef::stream(Arc::clone(name)),
-    };
+    let mut def = QueueDef::stream(Arc::clone(name));
+    if is_preview {
+        def.arguments.0.extend([
+            (MAX_AGE.to_owned(), Value::String(PREVIEW_RETENTION.to_owned())),
+            ("x-max-length-bytes".to_owned(), Value::Int(PREVIEW_RETENTION_BYTES)),
+        ]);
+    }
     change(client, TopologyChange::DeclareOwnQueue(def)).await
 }
 
 pub(crate) async fn declare_rejected(client: &Client, name: Arc<str>) -> Result<(), Error> {
-    let mut def = with_retention(name, RETENTION_BYTES);
-    def.arguments.0.push((CREATED_FOR.to_owned(), Value::String("query".to_owned())));
+    let mut def = QueueDef::stream(name);
+    def.arguments.0.push((CREATED_FOR.to_owned(), Value::String(FOR_QUERY.to_owned())));
     change(client, TopologyChange::DeclareQueue(def)).await
 }
 
