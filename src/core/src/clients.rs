@@ -22,6 +22,9 @@ pub(crate) struct Grace {
     /// It starts again with each term and after each outage, because nobody could connect before.
     pub(crate) began: Time,
     pub(crate) length: Duration,
+    /// The end of the last implausible jump of log time. A wrong clock may have aged the sessions
+    /// that were closed before it, so their expiry starts again there.
+    pub(crate) jumped_to: Time,
 }
 
 /// Whose session it is.
@@ -141,7 +144,8 @@ impl Clients {
         if client.expiry_ms == NEVER_EXPIRES {
             Time::NEVER
         } else {
-            self.after_ms(client, client.expiry_ms)
+            let restarted = self.grace.jumped_to + Duration::from_millis(client.expiry_ms);
+            self.after_ms(client, client.expiry_ms).max(restarted)
         }
     }
 

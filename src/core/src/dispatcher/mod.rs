@@ -72,7 +72,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::presence::Arrival;
-use isthmus_model::{Batch, Event, IdMap, QueueId, Reply, SessionId, SettingKey, Table};
+use isthmus_model::{Batch, Event, IdMap, QueueId, Reply, SessionId, SettingKey, Table, Time};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -140,7 +140,11 @@ impl Dispatcher {
     ///
     /// Log time goes on from the ledger's where `clock` is behind it.
     pub fn new(options: DispatcherOptions, ledger: &Ledger, clock: Clock) -> Dispatcher {
-        let grace = Grace { began: ledger.time(), length: options.handover.reconnect_grace };
+        let grace = Grace {
+            began: ledger.time(),
+            length: options.handover.reconnect_grace,
+            jumped_to: ledger.time_jump().map_or(Time(0), |jump| jump.end),
+        };
         let mut dispatcher = Dispatcher {
             turn: Turn::new(options, ledger, clock),
             queues: Queues::new(options.page_bytes_max),

@@ -539,3 +539,18 @@ fn message_refused_by_one_queue_reaches_none() {
         (vec!["1".into(), "2".into()], vec!["1".into(), "2".into(), "4".into()],)
     );
 }
+
+#[test]
+fn a_jump_of_the_clock_restarts_the_expiry_of_sessions() {
+    for (downtime_ms, is_kept) in [(48 * HOUR_MS, false), (9_600 * HOUR_MS, true)] {
+        let mut rig = Rig::new();
+        rig.connect("first", persistent("pump"));
+        rig.disconnect("first");
+        rig.advance_ms(downtime_ms);
+        rig.crash();
+        rig.after_ms(HOUR_MS - 1);
+        assert_eq!(rig.recorded("pump").is_some(), is_kept);
+        rig.after_ms(1);
+        assert_eq!(rig.recorded("pump"), None);
+    }
+}
