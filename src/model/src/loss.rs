@@ -55,6 +55,8 @@ labelled! {
         MemoryLow = "memory_low",
         /// A federation link stopped waiting for a full queue, and nothing took the copy.
         LinkQueueFull = "link_queue_full",
+        /// It was only in memory, and the disks had no space for it when the leader stopped.
+        DiskFull = "disk_full",
         /// Retention removed it before a query, bridge or delivery stream had read it.
         Overtaken = "overtaken",
         /// A bridge has skipped a part of its source whose size it cannot know.
@@ -90,6 +92,7 @@ impl LossReason {
             LossReason::BridgeLoop | LossReason::SnsDiscarded => Author::User,
             LossReason::MemoryLow
             | LossReason::LinkQueueFull
+            | LossReason::DiskFull
             | LossReason::Overtaken
             | LossReason::SourceGap
             | LossReason::SnsUndeliverable
@@ -113,6 +116,7 @@ impl LossReason {
             LossReason::Discarded(_)
             | LossReason::MemoryLow
             | LossReason::LinkQueueFull
+            | LossReason::DiskFull
             | LossReason::Overtaken
             | LossReason::BridgeLoop
             | LossReason::SnsUndeliverable

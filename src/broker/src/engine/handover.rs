@@ -57,16 +57,18 @@ impl Engine {
     /// size. The term must end in this turn if it succeeds.
     pub(super) fn store_memory(&mut self, is_forced: bool) -> Result<u64, HandOverError> {
         self.log_watermarks();
-        let Role::Leading(leading) = &self.role else { return Err(HandOverError::NotLeader) };
-        let (promotions, is_all) = leading.dispatcher.promotions(&self.state_machine.ledger);
-        if !is_all {
+        let Role::Leading(leading) = &mut self.role else { return Err(HandOverError::NotLeader) };
+        let (promotions, rest) = leading.dispatcher.promotions(&self.state_machine.ledger);
+        if !rest.is_empty() {
             if !is_forced {
                 return Err(HandOverError::NoSpace);
             }
             tracing::warn!(
                 "not enough disk space to store all transient messages and non-durable queues; \
-                 those that do not fit are lost. Free disk space before the next stop or transfer"
+                 those that do not fit are lost (see `isthmus losses list`). Free disk space before \
+                 the next stop or transfer"
             );
+            leading.dispatcher.abandon(&rest);
         }
         let mut bytes = 0;
         for promotion in promotions {

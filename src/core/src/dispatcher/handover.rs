@@ -1,9 +1,10 @@
 //! The dispatcher's steps before a planned end of its term (ADR 50).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::loss::{Loss, LossReason};
 use isthmus_model::{BindingDef, Destination, QueueId, Sequence};
 
 use super::Dispatcher;
@@ -142,8 +143,8 @@ impl Dispatcher {
     }
 
     /// The non-durable queues and transient messages that the next term should get, as far as the
-    /// disks have space; and whether these are all.
-    pub fn promotions(&self, ledger: &Ledger) -> (Vec<Promotion>, bool) {
+    /// disks have space; and the rest.
+    pub fn promotions(&self, ledger: &Ledger) -> (Vec<Promotion>, Vec<Promotion>) {
         let (queues, topology) = (self.handed_over_queues(), self.catalog.topology());
         let mut all = Vec::new();
         for queue in queues.iter().filter(|queue| !queue.is_stored()) {
@@ -158,13 +159,28 @@ impl Dispatcher {
             all.extend(bindings.map(|def| Subject::Binding(Arc::clone(vhost), def.clone())));
         }
         all.extend(transient_messages(&queues).into_iter().map(Subject::Messages));
-        let (count, mut bytes) = (all.len(), 0);
-        let fitting = Vec::from_iter(all.into_iter().map(Promotion).take_while(|promotion| {
+        let mut bytes = 0;
+        all.into_iter().map(Promotion).partition(|promotion| {
             bytes += promotion.bytes();
             self.turn.has_move_space(bytes)
-        }));
-        let is_all = fitting.len() == count;
-        (fitting, is_all)
+        })
+    }
+
+    /// Records the loss of the messages that the term ends without storing.
+    pub fn abandon(&mut self, promotions: &[Promotion]) {
+        let mut counts = BTreeMap::<QueueId, u64>::new();
+        for Promotion(subject) in promotions {
+            let Subject::Messages(messages) = subject else { continue };
+            for placement in &messages.placements {
+                *counts.entry(placement.queue).or_default() += u64::from(placement.len);
+            }
+        }
+        for (id, count) in counts {
+            if let Some(queue) = self.queues.get(id) {
+                self.stats.record_loss(Loss::new(queue.subject(), LossReason::DiskFull, count));
+            }
+        }
+        self.flush_losses();
     }
 
     /// Logs the promotions in their order, after [`Dispatcher::log_watermarks`]. Messages then exist

@@ -39,6 +39,19 @@ fn a_loss_is_in_the_entry_that_follows_it() {
 }
 
 #[test]
+fn a_stop_records_the_transient_messages_that_the_disks_cannot_take() {
+    for (space, expected) in [(None, vec![]), (Some(0), vec![("q".into(), "disk_full", 2)])] {
+        let mut rig = rig();
+        rig.publish("app", [transient("q", "a"), durable("q", "b"), transient("q", "c")]);
+        rig.run();
+        rig.dispatcher.set_move_space(space);
+        rig.hand_over();
+        assert_eq!(recorded(&rig), expected);
+        assert_eq!(rig.counts("q").0, if space.is_some() { 1 } else { 3 });
+    }
+}
+
+#[test]
 fn losses_without_other_facts_are_batched() {
     let mut rig = rig();
     let entries = rig.entries();

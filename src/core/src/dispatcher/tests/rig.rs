@@ -214,7 +214,9 @@ impl Rig {
     /// Proposes the last entries of a planned handover, one for each fact.
     pub(super) fn seal(&mut self) {
         self.dispatcher.log_watermarks(&self.ledger);
-        for promotion in self.dispatcher.promotions(&self.ledger).0 {
+        let (promotions, rest) = self.dispatcher.promotions(&self.ledger);
+        self.dispatcher.abandon(&rest);
+        for promotion in promotions {
             self.propose();
             self.dispatcher.promote(&self.ledger, promotion);
         }

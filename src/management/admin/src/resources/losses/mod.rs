@@ -57,6 +57,9 @@ fn description(reason: LossReason) -> &'static str {
             "The subscriber was not reading its QoS 0 messages while memory was low."
         }
         LossReason::LinkQueueFull => "Its queue stayed full, so a federation link stopped waiting.",
+        LossReason::DiskFull => {
+            "They were only in memory, and the disks had no space for them when the leader stopped."
+        }
         LossReason::Overtaken => "Retention removed them before they were read.",
         LossReason::SourceGap => "Part of its source was removed before it was read.",
         LossReason::BridgeLoop => {
