@@ -1,5 +1,7 @@
 """A session's backlog has no default limit, and ends only before it would set off the disk alarm."""
 
+import time
+
 import pytest
 
 from broker import Broker
@@ -47,6 +49,8 @@ def abandoned_session_ends(entrance, leader, filter):
         assert publisher.publish("commands", b"open") == 0
         for _ in range(DISK_MIB * 5):
             assert publisher.publish("frames", FRAME) in (0, 0x10)
+            # At full speed, this small disk would fill within one pause of a busy machine.
+            time.sleep(0.01)
     assert discarded(leader, "session_evicted") > DISK_MIB
     [line] = [line for line in leader.log().splitlines() if "MQTT session ended" in line]
     assert "abandoned" in line
