@@ -75,7 +75,7 @@ impl RecordFlags {
     /// published to: exchanges that delay look at the header `x-delay` alone.
     pub const DELAYED: RecordFlags = RecordFlags(32);
     /// It states no delivery mode, and its publisher waits for a confirm. A durable queue stores it
-    /// unless its policy forbids that, but consumers see it as transient. Format 7.
+    /// unless its policy forbids that, but consumers see no delivery mode. Format 7.
     pub const CONFIRMED: RecordFlags = RecordFlags(64);
     /// Not allowed to its publisher, who is to be told of it beside its neighbours
     /// ([`PublishRefusal::Forbidden`](crate::PublishRefusal::Forbidden)). Never stored.
@@ -97,6 +97,12 @@ impl RecordFlags {
     #[must_use]
     pub fn mode(self) -> RecordFlags {
         RecordFlags(self.0 & (RecordFlags::DURABLE.0 | RecordFlags::CONFIRMED.0))
+    }
+
+    /// Whether its publisher accepts its loss: it is transient, or has no mode and no confirm.
+    #[inline]
+    pub fn is_at_most_once(self) -> bool {
+        self.mode() == RecordFlags::default()
     }
 
     /// Whether every flag of `other` is set.

@@ -1,5 +1,7 @@
 """What is stored although it is not persistent: on arrival if it is confirmed, or at a planned stop."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pika
 import pytest
 
@@ -7,6 +9,7 @@ import rawamqp10
 from broker import Broker
 from cluster import STABLE_LEADER, Cluster
 from helpers import eventually, get_all, message_count, queue_exists
+from rawmqtt import Mqtt
 from rawstomp import Stomp
 from test_cli import Cli
 from test_mqtt import api
@@ -98,6 +101,18 @@ def test_a_confirmed_message_without_a_mode_survives_a_crash(tmp_path):
         assert [body.rstrip(b"\0") for _, body in got] == kept
         assert [properties.delivery_mode for properties, _ in got[:3]] == [None] * 3
         assert all(properties.delivery_mode != 2 for properties, _ in got)
+
+
+def test_mqtt_subscribers_get_it_with_qos_1(tmp_path):
+    with Broker(tmp_path / "data") as broker, Mqtt(broker.ports["mqtt"]) as subscriber:
+        assert subscriber.subscribe("events") == 1
+        with connect(broker) as connection:
+            plain, confirming = connection.channel(), connection.channel()
+            confirming.confirm_delivery()
+            publish_modes(confirming, "amq.topic", "events")
+            plain.basic_publish("amq.topic", "events", b"no confirm")
+        got = {message.payload: message.qos for message in (subscriber.receive() for _ in range(4))}
+        assert got == {b"none": 1, b"transient": 0, b"persistent": 1, b"no confirm": 0}
 
 
 def test_it_stays_stored_as_a_dead_letter_and_across_a_bridge(tmp_path):
@@ -208,5 +223,24 @@ def test_a_leader_without_a_successor_stores_its_memory(tmp_path):
                 channel.queue_declare(queue, durable=queue == "jobs")
                 publish_modes(channel, "", queue)
         cluster.nodes[1].stop()
+        leader = cluster.heal()
+        assert [drain(leader, queue) for queue in ("jobs", "plain")] == [list(MODES)] * 2
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("is_together", [False, True])
+def test_a_cluster_that_stops_its_leader_last_stores_its_memory(tmp_path, is_together):
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
+        leader = cluster.leader()
+        with cluster.standby().connect() as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for queue in "jobs", "plain":
+                channel.queue_declare(queue, durable=queue == "jobs")
+                publish_modes(channel, "", queue)
+        standbys = [node for node in cluster.nodes.values() if node is not leader]
+        with ThreadPoolExecutor(2 if is_together else 1) as pool:
+            list(pool.map(lambda node: node.stop(), standbys))
+        leader.stop()
         leader = cluster.heal()
         assert [drain(leader, queue) for queue in ("jobs", "plain")] == [list(MODES)] * 2

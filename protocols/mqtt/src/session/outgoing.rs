@@ -323,8 +323,7 @@ impl MqttSession {
             };
             return Attributes::Converted(head.qos, of_encoding(encoding, bytes, annotations));
         }
-        let durable = record.flags.has(RecordFlags::DURABLE);
-        let qos = if durable { Qos::AtLeastOnce } else { Qos::AtMostOnce };
+        let qos = if record.flags.is_at_most_once() { Qos::AtMostOnce } else { Qos::AtLeastOnce };
         let properties = encoding.map(|encoding| of_encoding(encoding, bytes, annotations));
         Attributes::Converted(qos, properties.unwrap_or_default())
     }

@@ -128,6 +128,12 @@ def transient_marker(_at: Moment, _client: str, theirs: Message, ours: Message) 
 
 
 @fields
+def confirmed_qos(at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
+    is_raised = (theirs.get("qos"), ours.get("qos")) == (0, 1)
+    return ["qos"] * (is_raised and at.publisher(ours)["protocol"] in ("amqp091", "stomp"))
+
+
+@fields
 def bare_reply_to(at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
     their, our = (each["headers"].get("reply-to") for each in (theirs, ours))
     is_from_stomp = at.publisher(ours)["protocol"] == "stomp"

@@ -2,7 +2,7 @@
 //! configured to keep its oldest messages.
 
 use isthmus_model::internal::Internal;
-use isthmus_model::{DeathReason, QueueId, Record, RecordFlags};
+use isthmus_model::{DeathReason, QueueId, Record};
 
 use super::DeadLetters;
 use crate::Ledger;
@@ -67,7 +67,7 @@ impl DeadLetters<'_> {
         let Some(mut run) = next else { return false };
         self.turn.budget.add_steps(1);
         let records = &run.batch.records[run.record as usize..][..run.len as usize];
-        let is_qos0 = |record: &Record| !record.flags.has(RecordFlags::DURABLE);
+        let is_qos0 = |record: &Record| record.flags.is_at_most_once();
         let kept = records.iter().take_while(|record| !is_qos0(record)).count() as u64;
         // Only at the front is it known that the following messages are ready too.
         let ready =
