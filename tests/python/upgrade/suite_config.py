@@ -23,6 +23,8 @@ NEW_DEFAULTS = {
     "amqp.deduplicate_while_queued",
     "aws.firehose.backlog_bytes",
     "aws.sns.sign_for_queues",
+    "mqtt.queue_bytes_max",
+    "mqtt.queue_messages_max",
 }
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+from functools import partial
 
 import pytest
 
@@ -11,6 +12,7 @@ from broker import DidNotStart
 from cluster import STABLE_LEADER, Cluster, words
 from destinations import Destinations
 from load_clients import ActiveMq, Bridged, Paho, Pika, Proton, Sns, Sqs, StompPy, Transacted
+from members import Mesh
 from releases import release_binary
 from sites import Client, until
 from state import Connector, for_each
@@ -138,6 +140,22 @@ def test_a_mixed_cluster_puts_non_durable_queues_into_the_trash(cluster):
         got = [connection.channel().basic_get(queue)[2] for queue in ("jobs", "plain")]
         assert got == [b"no delivery mode"] * 2
     assert formats(cluster) == {OLD_FORMAT}
+
+
+def test_confirmed_messages_without_a_mode_cross_a_mixed_mesh(tmp_path):
+    mesh = Mesh(tmp_path, ["old", "new"], exchanges=r"^amq\.topic$")
+    mesh["old"].program = release_binary()
+    with mesh:
+        for member in mesh:
+            member.declare("copies")
+            member.bind("copies", "amq.topic", "copies")
+        for member in mesh:
+            until(partial(member.bound_keys, "amq.topic"), lambda keys: keys.count("copies") == 2)
+        for name, member in mesh.members.items():
+            member.publish("copies", [name.encode()], "amq.topic", delivery_mode=None)
+        for member in mesh:
+            assert sorted(member.bodies("copies", 2)) == [b"new", b"old"]
+            assert member.ask("GET", "mqtt/retained/%2F")[1] == []
 
 
 def assert_old_release_refuses(node):
