@@ -111,7 +111,7 @@ pub use formats::FormatStatus;
 pub use generations::Generations;
 pub use isthmus_core::fan_out::FAN_OUT_SLICE;
 pub use isthmus_core::policy::Policy;
-pub use isthmus_core::stream::FIREHOSE_OFFSET_PREFIX;
+pub use isthmus_core::stream::{DEFAULT_RETENTION_MS, FIREHOSE_OFFSET_PREFIX};
 pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
     ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, Parked,

@@ -1,11 +1,11 @@
-//! Records that a destination lacks, or may lack. The broker cannot see when they are back, so they
-//! stay in the record of losses until a replay covers them or an operator acknowledges them.
+//! Records that a destination lacks, or may lack. They stay in the record of losses until a replay has
+//! delivered them or an operator acknowledges them.
 
 use isthmus_api::firehose::DatabaseStatus;
 use isthmus_broker::Settings;
 use isthmus_broker::losses::Row;
 use isthmus_model::SettingKey;
-use isthmus_model::loss::{LossReason, Subject, SubjectKind};
+use isthmus_model::loss::{LossId, LossReason, Subject, SubjectKind};
 
 use super::changes::Change;
 use super::definition::to_table;
@@ -58,15 +58,10 @@ impl Missing {
         }
     }
 
-    /// Acknowledges those that are `covered`.
-    pub(super) async fn clear(
-        self,
-        shared: &Shared,
-        covered: impl Fn(&Row) -> bool,
-    ) -> Result<(), Error> {
+    /// The IDs of those that are `covered`.
+    pub(super) fn ids(self, covered: impl Fn(&Row) -> bool) -> Vec<LossId> {
         let rows = LossReason::all().filter_map(|reason| self.row(reason));
-        let ids = rows.filter(covered).map(|row| row.id).collect();
-        Ok(shared.broker.acknowledge_losses(ids).await?)
+        rows.filter(covered).map(|row| row.id).collect()
     }
 }
 
@@ -75,7 +70,8 @@ pub(super) async fn acknowledge(call: &Call<'_>, name: &str) -> Result<(), Error
     let (stream, shared) = (error_records::find(call, name).await?, &call.connection.shared);
     let change = Change::begin(shared, None).await;
     let stream = change.current(&stream)?;
-    Missing::of(shared, &stream.key).clear(shared, |_| true).await?;
+    let all = Missing::of(shared, &stream.key).ids(|_| true);
+    shared.broker.acknowledge_losses(all).await?;
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let Some(mut progress) = progress.filter(|it| it.rewind.notes.rollback.at_ms.is_some()) else {
         return Ok(());

@@ -44,11 +44,10 @@ pub(super) async fn request(
     let stream = change.current(&stream)?;
     let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
     let mut progress = progress.ok_or(CommandError::NotLeader)?;
-    let missing = Missing::of(shared, &stream.key);
+    let is_covered = |row: &Row| row.loss.replay_from_ms.is_some_and(|ms| oldest_ms <= ms);
+    progress.rewind.add_repairs(&Missing::of(shared, &stream.key).ids(is_covered));
     offsets.into_iter().for_each(|(id, offset)| progress.rewind.request_replay(id, offset));
     change.write(Progress::key(&stream.key), Some(to_table(&progress))).await?;
     stream.activity.wake.notify_one();
-    let is_covered = |row: &Row| row.loss.replay_from_ms.is_some_and(|ms| oldest_ms <= ms);
-    missing.clear(shared, is_covered).await?;
     Ok(started)
 }

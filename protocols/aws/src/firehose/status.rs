@@ -92,6 +92,7 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             secret_error: stream.def.secret_error(&*shared.keys),
             oldest_seconds: backlog.oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms) / 1000),
             retention_seconds: retention_ms.map(|ms| ms / 1000),
+            keeps_undelivered: retention_ms.is_some() && !backlog.can_expire,
             counts,
             expired_records: missing.count(LossReason::Overtaken) + backlog.overtaken,
             waiting_for: step.map(|step| step.description().to_owned()),

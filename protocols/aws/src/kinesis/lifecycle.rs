@@ -39,7 +39,7 @@ const PAGE: usize = 100;
 /// The shards of a new stream.
 pub(super) fn new_shards(name: &str, count: usize, now_ms: u64) -> ShardMap {
     let shards = (0..).zip(even_ranges(count)).map(|(n, range)| Shard::new(name, n, range, now_ms));
-    let retention_ms = Some(RETENTION_HOURS.start() * HOUR_MS);
+    let retention_ms = Some(isthmus_broker::DEFAULT_RETENTION_MS);
     ShardMap { version: 0, retention_ms, shards: shards.collect() }
 }
 

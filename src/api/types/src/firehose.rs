@@ -66,8 +66,12 @@ pub struct DeliveryReading {
     pub buffer_bytes: u64,
     /// The age at which it is delivered.
     pub buffer_seconds: u64,
-    /// How long the source keeps records. Undelivered direct puts do not expire.
+    /// How long the source keeps records.
     pub retention_seconds: Option<u64>,
+    /// Whether undelivered records stay longer, as direct puts and the records of a data stream with
+    /// the default retention do.
+    #[serde(default)]
+    pub keeps_undelivered: bool,
     pub state: DeliveryState,
     /// Why an upgrade or an import has paused it.
     pub pause_reason: Option<String>,
@@ -105,7 +109,7 @@ pub struct DeliveryReading {
 /// The state of a PostgreSQL destination. Its losses stay until they are acknowledged.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseStatus {
-    /// Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows.
+    /// Whether it has `ON CONFLICT DO UPDATE`. A redrive then only inserts missing rows.
     #[serde(default)]
     pub upserts: bool,
     /// When the broker last found that the database had lost committed records.
@@ -116,15 +120,15 @@ pub struct DatabaseStatus {
     /// The most records that rollbacks have lost and that were not reloaded.
     #[serde(default)]
     pub missing_records: u64,
-    /// The beginning of a replay that a rollback has undone. A replay from there clears it.
+    /// The beginning of a replay that a rollback has undone. A complete replay from there clears it.
     pub lost_replay_from: Option<u64>,
-    /// When the oldest missing record of a redrive arrived. A replay from there clears it.
+    /// When the oldest missing record of a redrive arrived. A complete replay from there clears it.
     pub lost_redrive_from: Option<u64>,
-    /// When the broker last found no positions in the offsets table. A replay clears it.
+    /// When the broker last found no positions in the offsets table. A complete replay clears it.
     pub positions_missing_at: Option<u64>,
-    /// When it last found older positions after a change of the destination. A replay clears it.
+    /// When it last found older positions after a change of the destination. A complete replay clears it.
     pub positions_outdated_at: Option<u64>,
-    /// When it last found a new table with the old positions. A replay clears it.
+    /// When it last found a new table with the old positions. A complete replay clears it.
     pub table_replaced_at: Option<u64>,
 }
 

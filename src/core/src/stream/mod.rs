@@ -27,6 +27,9 @@ pub use self::write::SegmentPlan;
 /// Begins the names of the offsets that Firehose stores in its sources.
 pub const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
 
+/// The retention period of a new Kinesis data stream.
+pub const DEFAULT_RETENTION_MS: u64 = 24 * 3_600_000;
+
 /// Numbers by name. A copy costs nothing.
 pub type Names = RedBlackTreeMapSync<Arc<str>, u64>;
 
@@ -89,6 +92,14 @@ pub struct Control {
     pub age_ms_max: Option<u64>,
     /// Whether it is a closed shard, which takes no more messages.
     pub is_closed: bool,
+}
+
+impl Control {
+    /// Whether the age limit in `options` is the default of a data stream. Nobody has asked for that,
+    /// so it keeps what Firehose has not delivered.
+    pub fn has_default_retention(self, options: StreamOptions) -> bool {
+        self.age_ms_max == Some(DEFAULT_RETENTION_MS) && options.age_ms_max == self.age_ms_max
+    }
 }
 
 /// A change of a stream other than an append.

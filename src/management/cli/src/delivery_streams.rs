@@ -204,8 +204,8 @@ pub(super) fn streams(
         StreamsCommand::Redrive { name, confirm } => {
             if upserts(broker, &path(name, "")) {
                 complain(
-                    &"warning: redriven records overwrite newer rows with the same key. A replay \
-                      from the oldest error record keeps the order.",
+                    &"note: a record whose key exists stays in the error queue, because its row \
+                      may be newer. A replay from the oldest error record updates such rows in order.",
                 );
                 confirm.ask(broker, &format!("Redrive '{name}'"))?;
             }

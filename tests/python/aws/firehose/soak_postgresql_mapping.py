@@ -12,6 +12,7 @@ from releases import release_binary_or_skip
 from .destinations import processing
 from .objects import PATIENCE_S, settings
 from .streams import client, from_kinesis
+from .suite_error_queue import settled
 from .suite_operators import Operator
 from .tables import Table, encoded, import_legacy, set_options, update
 
@@ -224,7 +225,34 @@ def test_an_upsert_waits_for_the_end_of_an_outage(broker, server):
     def findings():
         return str(Operator(broker).findings("delivery_stream", stream.name))
 
-    eventually(lambda: "overwrites newer rows" in findings(), PATIENCE_S)
+    eventually(lambda: "only inserts missing rows" in findings(), PATIENCE_S)
+
+
+def test_a_redrive_overwrites_no_row(broker, server):
+    table = Table(server, "device text PRIMARY KEY, status varchar(8)")
+    stream, operator = table.stream(broker, "JSON 'auto' ON CONFLICT (device) DO UPDATE"), Operator(broker)
+
+    def put(*states):
+        stream.put(*encoded(*({"device": device, "status": status} for device, status in states)))
+
+    put(("fan", "ok"), ("pump", "overheating"), ("valve", "overheating"), ("valve", "cooling down"))
+    settled(broker, stream, 3, delivered=1)
+    put(("pump", "ok"), ("fan", "out of order"))
+    settled(broker, stream, 4, delivered=2)
+    table.run("ALTER TABLE t ALTER status TYPE text")
+    operator.cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 3, redriven=4, delivered=3, skipped=0)
+    assert table.rows() == [("fan", "ok"), ("pump", "ok"), ("valve", "cooling down")]
+    assert all("its key exists" in reason for reason in reasons(broker, stream))
+
+    # The reason names the way to the fan's last state.
+    operator.cli("delivery-streams", "replay", stream.name, "--from", "first")
+    settled(broker, stream, 3, delivered=9)
+    latest = [("fan", "out of order"), ("pump", "ok"), ("valve", "cooling down")]
+    assert table.rows() == latest
+    operator.cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 3, redriven=7, delivered=9)
+    assert table.rows() == latest
 
 
 def test_an_upsert_waits_for_a_throttled_function(broker, server, functions):

@@ -230,6 +230,44 @@ def test_a_lost_redrive_is_reported(broker, table):
     eventually(lambda: finding(broker, stream)["severity"] == "warning", PATIENCE_S)
 
 
+def test_a_replay_clears_a_loss_only_when_its_rows_are_back(tmp_path, table):
+    def request_replay():
+        Operator(broker).cli("delivery-streams", "replay", stream.name, "--from", "first")
+
+    def lost():
+        return [(it["reason"], it["messages"]) for it in Operator(broker).get("losses")]
+
+    with Broker(tmp_path / "data", settings("")) as broker:
+        stream = table.stream(broker)
+        stream.put(*numbered([-1, 0]))
+        settled(broker, stream, 1, delivered=1)
+        table.back_up()
+        table.run("ALTER TABLE t DROP CONSTRAINT positive")
+        Operator(broker).cli("delivery-streams", "redrive", stream.name)
+        settled(broker, stream, 0, delivered=2)
+        table.restore()
+        stream.put(*numbered([1]))
+        settled(broker, stream, 0, delivered=3, lost=1)
+
+        # The constraint is back, and rejects the lost record.
+        table.run("TRUNCATE t")
+        request_replay()
+        settled(broker, stream, 1, delivered=5)
+        assert lost() == [("redrive_rollback", 1)]
+
+        Operator(broker).api("DELETE", f"delivery-streams/%2F/{stream.name}/errors?permanent=true")
+        table.run("TRUNCATE t; ALTER TABLE t DROP CONSTRAINT positive; ALTER TABLE t RENAME TO away")
+        request_replay()
+        stream.wait_for(broker, state="retrying")
+        broker.kill()
+        broker.start()
+        stream.wait_for(broker, state="retrying")
+        assert lost() == [("redrive_rollback", 1)]
+        table.run("ALTER TABLE away RENAME TO t")
+        wait_for_rows(table, range(-1, 2))
+        eventually(lambda: lost() == [], PATIENCE_S)
+
+
 @pytest.mark.parametrize("cause", ["constraint", "outage"])
 def test_a_redrive_that_a_reload_covers_is_not_lost(broker, table, cause):
     stream = table.stream(broker)

@@ -81,6 +81,46 @@ def test_only_delivered_records_expire(broker: Broker, store: Store) -> None:
     eventually(lambda: kept(broker, stream) == 0, PATIENCE_S)
 
 
+@moves_the_clock
+def test_a_data_stream_keeps_undelivered_records_beyond_its_default_retention(
+    broker: Broker, store: Store
+) -> None:
+    def in_shards(source: Stream) -> int:
+        queues = operator.get("queues")
+        return sum(it["messages"] for it in queues if it["name"].startswith(f"{source.name}-"))
+
+    operator, kinesis = Operator(broker), client(broker, "kinesis")
+    default, chosen = Stream(kinesis), Stream(kinesis)
+    chosen.increase_stream_retention_period(RetentionPeriodHours=25)
+    waiting, overtaken = (
+        DeliveryStream(client(broker), to_bucket(bucket), **from_kinesis(source.arn))
+        for source, bucket in ((default, "one"), (chosen, "two"))
+    )
+    default.put_record(Data=b"delivered", PartitionKey="k")
+    waiting.wait_for(broker, delivered=1, keeps_undelivered=True, retention_seconds=DAY_S)
+    store.down |= {"one", "two"}
+    for source, stream in (default, waiting), (chosen, overtaken):
+        source.put_record(Data=b"a", PartitionKey="k")
+        stream.wait_for(broker, state="retrying")
+    # These shards are opened while the delivery is being retried.
+    default.update_shard_count(TargetShardCount=2, ScalingType="UNIFORM_SCALING")
+    default.put_record(Data=b"b", PartitionKey="k")
+    for shard in 1, 2:
+        path = f"streams/%2F/{default.name}-{shard}/offsets"
+        eventually(lambda path=path: waiting.name in str(operator.get(path)), PATIENCE_S)
+    assert default.summary()["RetentionPeriodHours"] == 24
+
+    restart_days_later(broker, 2)
+    eventually(lambda: (in_shards(default), in_shards(chosen)) == (2, 0), PATIENCE_S)
+    waiting.wait_for(broker, state="retrying", lag=2, lost=0)
+    assert "delivery_stream_overtaken" not in operator.findings("delivery_stream", waiting.name)
+    overtaken.wait_for(broker, keeps_undelivered=False)
+    store.down.clear()
+    waiting.wait_for(broker, delivered=2, lost=0)
+    assert {body for _, body in store.wait("one")} == {b"delivered", b"a", b"b"}
+    eventually(lambda: in_shards(default) == 0, PATIENCE_S)
+
+
 def test_a_full_backlog_throttles_puts_and_sns_waits(broker: Broker, store: Store) -> None:
     store.down.add("one")
     stream, operator = DeliveryStream(client(broker), to_bucket("one")), Operator(broker)

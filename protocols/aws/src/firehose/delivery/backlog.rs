@@ -38,6 +38,8 @@ pub(in crate::firehose) struct ShardState {
     /// When its oldest and its newest record arrived.
     times_ms: (u64, u64),
     retention_ms: Option<u64>,
+    /// Whether its age limit keeps undelivered records.
+    keeps_undelivered: bool,
 }
 
 impl ShardState {
@@ -57,6 +59,8 @@ impl ShardState {
             bytes: (stream.bytes, held.map_or(0, |held| held.bytes)),
             times_ms: stream.times_ms.unwrap_or_default(),
             retention_ms: stream.options.age_ms_max,
+            keeps_undelivered: held
+                .is_some_and(|held| held.control.has_default_retention(stream.options)),
         })
     }
 
@@ -184,6 +188,8 @@ pub(in crate::firehose) struct Backlog {
     /// When the oldest record arrived, or an earlier time.
     pub(in crate::firehose) oldest_ms: Option<u64>,
     pub(in crate::firehose) retention_ms: Option<u64>,
+    /// Whether that age can remove undelivered records.
+    pub(in crate::firehose) can_expire: bool,
     /// Records that retention has removed, and that the offsets have not skipped yet.
     pub(in crate::firehose) overtaken: u64,
 }
@@ -241,6 +247,7 @@ impl Cursors {
             backlog.records += lag;
             backlog.bytes += total.saturating_sub(cursor.bytes_before);
             backlog.retention_ms = backlog.retention_ms.into_iter().chain(shard.retention_ms).min();
+            backlog.can_expire |= shard.retention_ms.is_some() && !shard.keeps_undelivered;
             let safe = shard.stored.max(held.get(&shard.id).copied());
             backlog.overtaken += safe.map_or(0, |safe| shard.first.saturating_sub(safe));
             self.by_shard.insert(shard.id, Cursor { next, ..cursor });
@@ -307,6 +314,7 @@ mod tests {
             bytes: (10 * next, 10 * next),
             times_ms: (1_000, 2_000),
             retention_ms: None,
+            keeps_undelivered: false,
         }
     }
 

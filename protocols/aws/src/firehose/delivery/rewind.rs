@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use isthmus_firehose::{Checkpoint, DatabaseState, Position, Positions, Redriven, TableIds};
 use isthmus_model::QueueId;
-use isthmus_model::loss::{Loss, LossReason, Subject};
+use isthmus_model::loss::{Loss, LossId, LossReason, Subject};
 use isthmus_model::stream::Offset;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,9 @@ const FORMER_SHARDS_MAX: usize = 16;
 pub(in crate::firehose) struct Rewind {
     /// The offsets of a replay that has not started yet, by the id of each shard's stream.
     pub(super) replay: BTreeMap<u64, Offset>,
+    /// The losses that the requested or running replay repairs: the total of each row of their record.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) repairs: BTreeMap<u64, u64>,
     /// See [`Checkpoint::epoch`]; `None` before the first replay.
     epoch: Option<u64>,
     /// The destination that has confirmed `loaded`.
@@ -158,6 +161,22 @@ impl Rewind {
     /// Adds a shard to the next replay. The earlier of two requests counts.
     pub(in crate::firehose) fn request_replay(&mut self, stream: QueueId, from: Offset) {
         self.replay.entry(stream.0).and_modify(|at| *at = from.min(*at)).or_insert(from);
+    }
+
+    /// Lets the replay clear these losses when it is complete.
+    pub(in crate::firehose) fn add_repairs(&mut self, losses: &[LossId]) {
+        self.repairs.extend(losses.iter().map(|id| (id.row, id.total)));
+    }
+
+    /// Once the replay has ended, the losses that it has repaired: none, if one of its shards is gone.
+    pub(super) fn repaired(&self, shards: &[ShardState]) -> Option<Vec<LossId>> {
+        let is_reading = shards.iter().any(|it| self.rereads(it.id, it.position()));
+        if self.repairs.is_empty() || !self.replay.is_empty() || is_reading {
+            return None;
+        }
+        let found = shards.iter().filter(|it| self.reload_ends.contains_key(&it.id.0)).count();
+        let repairs = self.repairs.iter().filter(|_| found == self.reload_ends.len());
+        Some(repairs.map(|(&row, &total)| LossId { row, total }).collect())
     }
 
     /// Whether a replay can start. It waits for an unfinished plan with records outside the replay,

@@ -217,6 +217,7 @@ impl Worker {
         }
         let pending = self.plan.clone().filter(|plan| plan.is_pending(&shards));
         self.correct_offsets(&mut shards, backlog.overtaken).await?;
+        self.finish_replay(&shards).await?;
         let pending_redrive = self.plan.clone().filter(|plan| plan.is_pending(sealed));
         let is_full = errors.bytes() >= self.shared.firehose().error_queue_bytes;
         let mut wait = if is_full { SLEEP_MAX } else { self.time_until_due(&backlog) };
@@ -292,6 +293,7 @@ impl Worker {
         // First, because the new offsets leave no trace of them.
         if lost > 0 {
             self.record_loss(LossReason::Overtaken, lost);
+            self.keep_losses().await?;
         }
         let mut offsets = Vec::new();
         for shard in shards.iter_mut().filter(|shard| shard.stored != Some(shard.position())) {
@@ -411,6 +413,9 @@ impl Worker {
         };
         let target = delivery.destination.target();
         let outcome = self.send(delivery, reservation).await?;
+        if is_rewound && outcome.as_ref().is_some_and(|outcome| outcome.error_records > 0) {
+            self.keep_losses().await?;
+        }
         if let Some(Outcome { database: Some(state), records_deaggregated, redriven, .. }) =
             &outcome
         {
@@ -499,8 +504,8 @@ impl Worker {
     }
 
     /// Sends the records, with retries. `None` if that was cancelled, to free its memory, because the
-    /// destination was updated or a replay was requested, or because the error queue was purged
-    /// during its redrive.
+    /// destination was updated, a replay was requested or the source has new shards, or because the
+    /// error queue was purged during its redrive.
     async fn send(
         &mut self,
         Delivery {
@@ -547,7 +552,7 @@ impl Worker {
             job.checkpoint.source_offsets.clone_from(&self.source_offsets);
             job = job.decode_queued(&destination).await?;
         }
-        let (failed, mut failures) = (Notify::new(), 0);
+        let (failed, mut failures, mut has_new_shards) = (Notify::new(), 0, false);
         let on_failure = |why: &str| {
             report_failure(&shared, &stream, DeliveryState::Retrying, why);
             failed.notify_one();
@@ -568,7 +573,11 @@ impl Worker {
                         return Ok(None);
                     }
                 }
-                () = stream.activity.wake.notified() => drop(self.look(&plan.ranges).await),
+                () = stream.activity.wake.notified() => {
+                    // Retention waits only in shards that have an offset, which the next step stores.
+                    let shards = self.look(&plan.ranges).await.map(|(shards, _)| shards);
+                    has_new_shards = shards.iter().flatten().any(|shard| shard.stored.is_none());
+                }
             }
             self.refresh();
             let is_outdated = match plan.s3 {
@@ -577,7 +586,7 @@ impl Worker {
             };
             let is_purged = is_redrive && stream.activity.report.lock().errors.sealed.is_none();
             let is_replayed = || self.rewind().replay_replaces(Some(&plan));
-            if is_purged || (failures > 0 && (is_outdated || is_replayed())) {
+            if is_purged || (failures > 0 && (is_outdated || has_new_shards || is_replayed())) {
                 return Ok(None);
             }
         }

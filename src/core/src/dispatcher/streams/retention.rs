@@ -111,6 +111,15 @@ impl Stream {
         sequence_of(queries.map(|(_, next)| *next).fold(own, u64::min))
     }
 
+    /// The first message that its age limit must keep.
+    fn age_limit(&self) -> Sequence {
+        if !self.control.has_default_retention(self.options) {
+            return self.trim_limit();
+        }
+        let held = self.offsets.iter().filter(|(name, _)| name.starts_with(FIREHOSE_OFFSET_PREFIX));
+        held.map(|(_, next)| sequence_of(*next)).fold(self.trim_limit(), Sequence::min)
+    }
+
     /// The first message that its size limit must keep.
     fn size_limit(&self) -> Sequence {
         let is_default = self.options.bytes_max == Some(BRIDGE_BUFFER_BYTES.unsigned_abs());
@@ -137,7 +146,7 @@ impl StreamManager<'_> {
             // The stream is served again when the offset is set.
             return;
         }
-        let size_limit = stream.size_limit();
+        let (size_limit, age_limit) = (stream.size_limit(), stream.age_limit());
         let is_too_large = size_limit > stream.first
             && options.bytes_max.is_some_and(|max| stream.bytes > max + max / SLACK);
         let is_due = is_too_large || stream.released > stream.first;
@@ -148,10 +157,10 @@ impl StreamManager<'_> {
         let jumped_ms = self.turn.time_jump.as_ref().map_or(0, |jump| jump.end.as_millis());
         let (due, bytes, limit) = match (stream.trimming, options.age_ms_max) {
             (Trimming::Waiting { until, bytes }, _) => (until, bytes, size_limit),
-            (Trimming::Idle, Some(age)) if stream.first < stream.next => {
+            (Trimming::Idle, Some(age)) if stream.first < stream.next.min(age_limit) => {
                 let slack = (age / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX);
                 let first_ms = held.stream.first_ms.max(jumped_ms);
-                (Time::from_millis(age.saturating_add(first_ms + slack)), 0, limit)
+                (Time::from_millis(age.saturating_add(first_ms + slack)), 0, age_limit)
             }
             _ => return,
         };
@@ -164,7 +173,9 @@ impl StreamManager<'_> {
             return self.queues.serve_by(held.id, now + GRACE);
         }
         stream.trimming = Trimming::Busy;
-        let until_ms = options.age_ms_max.map(|age| now.as_millis().saturating_sub(age));
+        // A trim has one limit, so one for the size must not also remove held messages by age.
+        let age_ms_max = options.age_ms_max.filter(|_| limit <= age_limit);
+        let until_ms = age_ms_max.map(|age| now.as_millis().saturating_sub(age));
         let target = Target {
             ms: until_ms.filter(|ms| *ms >= jumped_ms).unwrap_or(0),
             bytes: options.bytes_max.map_or(0, |max| bytes.saturating_sub(max)),

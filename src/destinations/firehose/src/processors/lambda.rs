@@ -129,8 +129,8 @@ struct Calls<'c> {
 }
 
 impl Calls<'_> {
-    /// Upserts wait for the end of throttling or an outage, since a later redrive would overwrite
-    /// newer rows. A timeout is not waited out, because a record may cause it.
+    /// Upserts wait for the end of throttling or an outage, since a redrive cannot update rows.
+    /// A timeout is not waited out, because a record may cause it.
     async fn call_in_order(&self, event: Bytes) -> Result<Bytes, Refusal> {
         let upserts =
             matches!(&self.delivery.settings.target, Target::Database(it) if it.upserts());

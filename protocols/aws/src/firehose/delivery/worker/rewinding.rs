@@ -71,10 +71,17 @@ impl Worker {
         self.store_plan(None).await?;
         self.edit_progress(|progress| progress.rewind.begin_rereading(shards)).await?;
         self.store_offsets(offsets).await?;
-        let missing = Missing::of(&self.shared, &self.stream.key);
-        missing.clear(&self.shared, |row| missing::UNKNOWN.contains(&row.loss.reason)).await?;
+        let unknown = Missing::of(&self.shared, &self.stream.key)
+            .ids(|row| missing::UNKNOWN.contains(&row.loss.reason));
+        let is_overtaken = shards
+            .iter()
+            .any(|shard| rewind.replay.get(&shard.id.0).is_some_and(|from| *from < shard.first));
         let now_ms = self.shared.env.now_ms();
         self.edit_progress(|progress| {
+            match is_overtaken {
+                true => progress.rewind.repairs.clear(),
+                false => progress.rewind.add_repairs(&unknown),
+            }
             // Otherwise another request has arrived, and the next step starts both.
             if progress.rewind.replay == rewind.replay {
                 progress.rewind.start_epoch(now_ms);
@@ -84,6 +91,27 @@ impl Worker {
         let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
         tracing::info!(vhost, name, "Firehose replay started");
         Ok(true)
+    }
+
+    /// Clears the losses that a replay covers, once it has delivered all its records.
+    pub(super) async fn finish_replay(&self, shards: &[ShardState]) -> Result<(), Error> {
+        let Some(repaired) = self.rewind().repaired(shards) else { return Ok(()) };
+        self.shared.broker.acknowledge_losses(repaired).await?;
+        self.edit_progress(|Progress { rewind, .. }| {
+            // Otherwise another request has added its own.
+            if rewind.replay.is_empty() {
+                rewind.repairs.clear();
+            }
+        })
+        .await
+    }
+
+    /// Notes that a running replay cannot bring all its rows back, so that it clears no losses.
+    pub(super) async fn keep_losses(&self) -> Result<(), Error> {
+        if self.rewind().repairs.is_empty() {
+            return Ok(());
+        }
+        self.edit_progress(|progress| progress.rewind.repairs.clear()).await
     }
 
     pub(super) fn record_loss(&self, reason: LossReason, count: u64) {
@@ -106,6 +134,7 @@ impl Worker {
         };
         if rewind.is_table_replaced(target, tables) {
             self.record_loss(LossReason::TableReplaced, 1);
+            self.keep_losses().await?;
             let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
             tracing::warn!(
                 vhost,
@@ -163,6 +192,9 @@ impl Worker {
         self.edit_progress(|Progress { rewind, .. }| {
             let reload = rewind.roll_back((target, found), &shards);
             for loss in reload.losses(&missing::subject(&self.stream.key)) {
+                if loss.count > 0 {
+                    rewind.repairs.clear();
+                }
                 self.shared.broker.record_loss(loss);
             }
             if reload.is_rollback() {

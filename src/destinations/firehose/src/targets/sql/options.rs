@@ -89,6 +89,12 @@ impl LoadOptions {
     pub(crate) fn upserts(&self) -> bool {
         self.conflict.as_ref().is_some_and(|conflict| conflict.updates)
     }
+
+    /// The same options, except that a row whose key exists is skipped.
+    pub(super) fn without_updates(&self) -> LoadOptions {
+        let conflict = self.conflict.clone().map(|it| Conflict { updates: false, ..it });
+        LoadOptions { conflict, ..self.clone() }
+    }
 }
 
 impl Conflict {

@@ -1,6 +1,7 @@
 //! PostgreSQL: rows are loaded with each shard's position in the same transaction. A repeat skips
 //! what is behind these positions, so no record is loaded twice.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,6 +34,10 @@ use crate::{Destination, Invalid, Plan, Sinks, blocking, error_output};
 
 const ERROR_TYPE: &str = "postgresql-failed";
 const COPY_FAILED: &str = "PostgreSQL.CopyFailed";
+
+/// Why a redrive leaves a record of an upsert in the error queue.
+const KEY_EXISTS: &str = "the redrive inserted no row, because its key exists and that row may be \
+    newer; replay the delivery stream from this record's arrival, or put the record again";
 
 /// The size of one statement. It bounds memory, and the work of finding a bad record.
 const COPY_RECORDS_MAX: usize = 5_000;
@@ -82,7 +87,7 @@ pub(super) async fn deliver(
         *end = Position { arrived_ms, ..Position::of(*origin, epoch) };
     }
     let mut may_have_committed = delivery.plan.is_repeat;
-    // An upsert waits for the end of an outage, since a later redrive would overwrite newer rows.
+    // An upsert waits for the end of an outage, since a redrive cannot update rows.
     let keeps_order = options.upserts() && delivery.plan.queued.is_empty();
     loop {
         match attempt(delivery, database, options, &items, &ends).await {
@@ -169,8 +174,11 @@ async fn attempt(
     let offsets = Offsets::new(&client, database, &delivery.plan.checkpoint);
     let (budget, stream) = (Arc::clone(&driver.budget), &delivery.plan.stream_id);
     let (epoch, redriven) = (delivery.plan.checkpoint.epoch, redriven(&delivery.plan, items));
+    let redrive = Some(&*delivery.plan).filter(|plan| options.upserts() && !plan.queued.is_empty());
+    let inserts = redrive.map(|_| options.without_updates());
+    let (client, options) = (&client, inserts.as_ref().unwrap_or(options));
     let load =
-        Load { client: &client, budget, database, options, stream, offsets, epoch, redriven };
+        Load { client, budget, database, options, stream, offsets, epoch, redriven, redrive };
     database.run(driver, delivery.on_failure, load.run(items, ends, confirmed(delivery))).await?
 }
 
@@ -212,6 +220,9 @@ struct Load<'l> {
     offsets: Offsets<'l>,
     epoch: u64,
     redriven: Positions,
+    /// The plan, if it redrives the records of an upsert. The table does not say which record wrote a
+    /// row, so they are only inserted, and rejected if their key exists.
+    redrive: Option<&'l Plan>,
 }
 
 impl Load<'_> {
@@ -263,9 +274,17 @@ impl Load<'_> {
             after.positions.insert(*shard, *end);
         }
         self.client.batch_execute("SAVEPOINT copy").await?;
-        let new = Vec::from_iter(
+        let mut new = Vec::from_iter(
             items.iter().enumerate().filter(|(_, it)| is_new(it, self.epoch, &before)),
         );
+        if let Some(plan) = self.redrive {
+            // The first record of a key gets the row, and that must be the newest.
+            new.reverse();
+            new.sort_by_cached_key(|(_, item)| {
+                let Origin { arrived_ms, offset, subsequence, .. } = plan.in_source(item.origin).0;
+                Reverse((arrived_ms, offset, subsequence))
+            });
+        }
         let (mut rejected, mut has_loaded, mut ignored) = (Vec::new(), false, 0);
         for run in runs(&new, COPY_RECORDS_MAX, COPY_BYTES_MAX, |(_, item)| item.data.len()) {
             let given = Vec::from_iter(run.iter().map(|(index, item)| (*index, item.data.clone())));
@@ -342,10 +361,15 @@ impl Load<'_> {
         while let Some(range) = search.next_range() {
             let (writer, all, part) = (Arc::clone(writer), Arc::clone(records), range.clone());
             let statement = blocking(move || writer.statement(&all[part])).await;
+            let rows: usize = records[range.clone()].iter().map(Prepared::row_count).sum();
             match self.execute(statement).await?.map_err(|error| (blame::of(&error), error)) {
+                Ok(stored) if self.redrive.is_some() && stored < rows => {
+                    self.client.batch_execute("ROLLBACK TO copy").await?;
+                    let problem = Problem::new(COPY_FAILED, KEY_EXISTS);
+                    search.refused(range, Blame::Records, problem, None);
+                }
                 Ok(stored) => {
                     self.client.batch_execute("RELEASE copy; SAVEPOINT copy").await?;
-                    let rows: usize = records[range.clone()].iter().map(Prepared::row_count).sum();
                     // An empty record does not show that the table accepts rows.
                     if rows > 0 {
                         search.accepted();

@@ -100,8 +100,7 @@ fn overtaken(of: &DeliveryReading) -> Option<Finding> {
         return Some(finding(of, Kind::DeliveryOvertaken, "has lost records", reason, advice));
     }
     let advice = "Fix or speed up the destination, or raise the retention of the source.";
-    // Undelivered direct puts do not expire.
-    let retention = of.retention_seconds.filter(|_| of.lag_bytes_max.is_none());
+    let retention = of.retention_seconds.filter(|_| !of.keeps_undelivered);
     let (age, retention) = of.oldest_seconds.zip(retention)?;
     (age >= retention - retention / 10).then(|| {
         let kept = duration(Duration::from_secs(retention));
@@ -256,9 +255,9 @@ fn error_queue(of: &DeliveryReading) -> Option<Finding> {
         ),
         None if of.database.as_ref().is_some_and(|database| database.upserts) => (
             last_error(of),
-            "List the error records and fix the cause. A redrive overwrites newer rows with the \
-             same key. To keep the order, purge the error queue and replay from its oldest \
-             record, if the source still has it.",
+            "List the error records and fix the cause. A redrive only inserts missing rows. To \
+             update existing rows in order, replay from the oldest error record, and purge the \
+             error queue once its rows have arrived.",
         ),
         None => (
             last_error(of),
@@ -342,6 +341,7 @@ mod tests {
                 lag_bytes_max: Some(100),
                 oldest_seconds: Some(200_000),
                 retention_seconds: Some(86_400),
+                keeps_undelivered: true,
                 ..DeliveryReading::default()
             };
             let found = Checks::default().check(&[one], true, (Instant::now(), NOW_MS));

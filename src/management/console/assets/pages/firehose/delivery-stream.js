@@ -127,7 +127,7 @@ function details(stream) {
     ['Source', source === null ? 'Direct PUT' : el('a', { href: dataStreamLink(vhost, source) }, source)],
     ['Destination', `${destinationName(stream.destination)}: ${stream.target}`],
     ['Buffer', bufferOf(stream)],
-    [source === null ? 'Retention of delivered records' : 'Retention of the source', kept === null ? 'No age limit' : duration(kept)],
+    [stream.keeps_undelivered ? 'Retention of delivered records' : 'Retention of the source', kept === null ? 'No age limit' : duration(kept)],
     ['Last delivery', last !== null && ago(last)],
     [stream.destination === 's3' ? 'Objects written' : 'Requests sent', count(counts.deliveries)],
     ['Failed attempts', count(counts.failed_attempts)],

@@ -85,7 +85,8 @@ function redrive(stream) {
     title: `Redrive ${counted(stream.error_queue.records, 'record')}?`, action: 'Redrive', done: 'Redrive started.',
     content: [el('p', {}, `They are sent to ${stream.target} with the current settings, without repeating the processors ` +
       'that they have passed. Records that fail again become error records again.'),
-      stream.database?.upserts && notice('warning', 'They overwrite newer rows with the same key. A replay from the oldest error record keeps the order.')],
+      stream.database?.upserts && notice('info', 'A record whose key exists stays in the error queue, because its row may be newer. ' +
+        'A replay from the oldest error record updates such rows in order.')],
     requests: () => [{ method: 'POST', path: `${deliveryPath(stream)}/errors/redrive` }],
   })
 }
