@@ -450,6 +450,12 @@ groups:
         annotations:
           summary: "Queues, subscriptions and bridges with parked messages: {{ $value }}"
           description: *details
+      - alert: IsthmusJobInterrupted
+        expr: isthmus_findings{kind="job_interrupted", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Queues with an incomplete move, redrive or restore: {{ $value }}"
+          description: *details
       - alert: IsthmusDeadLetters
         expr: isthmus_findings{kind="dead_letters", severity!="note"} > 0
         for: 5m

@@ -223,14 +223,13 @@ def test_a_restore_through_a_standby_survives_failovers(tmp_path: Path) -> None:
         (item,) = api(cluster.standby(), "GET", "trash")[1]
         assert item["messages"] == count
         path = f"trash/{item['id']}/restore"
-        # The leader changes in the middle of the restore, which is then repeated.
+        # The leader changes in the middle of the restore, and the next one continues it.
         restoring = threading.Thread(target=ask, args=(survivor, "POST", path, {}))
         restoring.start()
         eventually(lambda: kept(survivor, "jobs") != [count])
         cluster.transfer()
         restoring.join()
         leader = cluster.leader(60)
-        eventually(lambda: ask(cluster.standby(), "POST", path, {}).status in (200, 202, 404), 60)
         eventually(lambda: kept(leader, "jobs") == [], 120)
         with connect(leader) as connection:
             deliveries = connection.channel().consume("jobs", auto_ack=True, inactivity_timeout=2)

@@ -61,13 +61,17 @@ pub struct SkippedMessages {
     pub reason: String,
 }
 
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobStatus {
     pub id: String,
     pub state: JobState,
     /// Why it has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Whether a restart or a change of leader has interrupted it. A restore then continues, and other
+    /// jobs fail.
+    #[serde(default)]
+    pub interrupted: bool,
     pub user: Arc<str>,
     pub started_at: u64,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -114,6 +114,11 @@ pub(crate) fn not_found(method: &str, path: &str, reason: Option<&str>) -> Strin
             format!("{subject}{}; see `isthmus {list_command}`", reason.trim_end_matches('.'))
         }
         (_, Some(reason)) => reason.to_owned(),
+        (None, None) if path.starts_with("/api/jobs/") => {
+            "the broker no longer knows the job; check the queues, and repeat the command if \
+             messages remain"
+                .to_owned()
+        }
         (None, None) => "the broker does not support this command; check that --url is the \
                          management API, and that the broker is as recent as this CLI"
             .to_owned(),

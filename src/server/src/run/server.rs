@@ -134,6 +134,7 @@ impl Server {
         leader_services.start(api().trash_keeper(trash));
         leader_services.start(api().backup_scheduler(resources.backup_s3));
         leader_services.start(api().alert_publisher());
+        leader_services.start(api().job_supervisor());
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
         }

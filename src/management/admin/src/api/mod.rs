@@ -205,6 +205,7 @@ impl Api {
         let changes = Arc::clone(broker.changes());
         if self.broker.set(broker.clone()).is_ok() {
             self.audit_log.follow(&changes, broker.leads());
+            self.jobs.connect(broker.clone());
             let mirror = Arc::downgrade(&self.mirror);
             isthmus_tasks::restarting("statistics", move || {
                 Mirror::follow(mirror.clone(), broker.clone())

@@ -2,6 +2,7 @@
 //! changes that it makes, and what its answer carries along.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -44,8 +45,18 @@ impl Current {
 
 /// Runs the import of a file as one request of `user`, so that the audit log records it.
 pub(crate) async fn of_file<T>(user: &str, work: impl Future<Output = T>) -> T {
-    let (current, address) = (Current::new(), ([127, 0, 0, 1], 0).into());
-    let author = Author { user: user.into(), address, protocol: "file", request: current.id };
+    on_behalf_of(user, ([127, 0, 0, 1], 0).into(), "file", work).await
+}
+
+/// Runs `work` as if it were a request of `user`.
+pub(crate) async fn on_behalf_of<T>(
+    user: &str,
+    address: SocketAddr,
+    protocol: &'static str,
+    work: impl Future<Output = T>,
+) -> T {
+    let current = Current::new();
+    let author = Author { user: user.into(), address, protocol, request: current.id };
     current.author.set(author).ok();
     CURRENT.scope(current, work).await
 }

@@ -1,6 +1,6 @@
 //! Redriving and moving messages, which the broker does in a job.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use isthmus_api::jobs::{
@@ -10,9 +10,12 @@ use isthmus_api::jobs::{
 use crate::api_client::{Reply, segment};
 use crate::confirm::counted;
 use crate::table::cell;
-use crate::{Broker, ManageError};
+use crate::{ApiError, Broker, ManageError, complain};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a command waits for a restart or a new leader.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub(super) struct RedriveArgs {
@@ -51,7 +54,8 @@ pub(super) fn redrive(broker: &Broker, queue: &str, args: &RedriveArgs) -> Resul
     }
     let job = wait(broker, broker.post_for(&path, &request)?)?;
     let left = job.progress.left.as_deref().unwrap_or_default();
-    broker.show(&job, &summary("moved", job.progress.done_to.iter().flatten(), left));
+    let verb = if job.interrupted { "moved at least" } else { "moved" };
+    broker.show(&job, &summary(verb, job.progress.done_to.iter().flatten(), left));
     outcome(&job, if args.to.is_some() { "move" } else { "redrive" })
 }
 
@@ -60,11 +64,37 @@ pub(crate) fn wait(
     broker: &Broker,
     mut job: Reply<JobStatus>,
 ) -> Result<Reply<JobStatus>, ManageError> {
+    let (path, mut failing_since) = (format!("/api/jobs/{}", segment(&job.id)), None);
     while matches!(job.state, JobState::Running | JobState::Stopping) {
         std::thread::sleep(POLL_INTERVAL);
-        job = broker.get(&format!("/api/jobs/{}", segment(&job.id)))?;
+        let error = match broker.get(&path) {
+            Ok(current) => {
+                (job, failing_since) = (current, None);
+                continue;
+            }
+            Err(error) => error,
+        };
+        if !is_outage(&error) || failing_since.is_some_and(|at: Instant| at.elapsed() > OUTAGE_MAX)
+        {
+            complain(&format!(
+                "note: the job's result is unknown. A restore continues when the broker is back, \
+                 and `isthmus status` reports other interrupted jobs; see also GET {path}"
+            ));
+            return Err(error);
+        }
+        if failing_since.is_none() {
+            complain(&"note: the broker is unavailable; waiting for it");
+            failing_since = Some(Instant::now());
+        }
     }
     Ok(job)
+}
+
+fn is_outage(error: &ManageError) -> bool {
+    matches!(
+        error,
+        ManageError::Api(ApiError::Request { .. } | ApiError::Refused { status: 502..=504, .. })
+    )
 }
 
 /// Fails unless the job has moved all its messages.

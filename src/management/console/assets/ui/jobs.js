@@ -22,7 +22,9 @@ function result(job, done) {
     : targets.length > 0 ? ` to ${targets[0][0]}` : ''
   const end = job.state === 'stopped' ? ' The job was stopped.'
     : job.state === 'failed' ? ` The job failed: ${job.reason}.` : ''
-  return `${done} ${counted(job.done, 'message')}${where}.${end}`
+  // Only a restore continues, and counts again. Other jobs have the count that was last stored.
+  const atLeast = job.interrupted && job.state !== 'done' ? 'at least ' : ''
+  return `${done} ${atLeast}${counted(job.done, 'message')}${where}.${end}`
 }
 
 /** The messages that a job leaves where they are, and why. @param {Api.SkippedMessages[]} left */
@@ -61,10 +63,10 @@ export function follow(job, onChange, { title = TITLES[job.do], done = DONE[job.
     let now = job
     while (!isOver(now) && dialog.isConnected) {
       await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS))
-      // A job survives a missed answer, but not the node that runs it.
+      // Requests fail during a restart or a change of leader, and the next leader knows the job.
       now = await /** @type {Promise<Api.JobStatus>} */ (get(path`jobs/${job.id}`))
         .catch((error) => error.status !== 404 ? now : { ...now,
-          state: /** @type {const} */ ('failed'), reason: 'the node has stopped or is no longer the leader' })
+          state: /** @type {const} */ ('failed'), reason: 'the broker no longer knows it; check the queue' })
       show(now)
     }
     onChange()

@@ -106,6 +106,7 @@ kinds! {
     StreamLag "stream_lag" Warning,
     StreamUnbounded "stream_without_retention" Warning,
     Parked "parked" Warning,
+    JobInterrupted "job_interrupted" Warning,
     QueuePaused "queue_paused" Warning,
     Stuck "stuck" Warning,
     HungConsumer "hung_consumer" Warning,

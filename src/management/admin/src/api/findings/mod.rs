@@ -25,6 +25,7 @@ use super::view::{View, spawn_blocking};
 use super::{Api, ApiError};
 use crate::resources::cluster::{self, nodes};
 use crate::resources::federation::{self, buffers, links};
+use crate::resources::messages::jobs;
 use crate::resources::{
     alerts, backups, bridges, connections, encryption, firehose, kinesis, losses, mqtt, overview,
     queries, queues, sns, streams, users,
@@ -258,6 +259,7 @@ impl Api {
         found.extend(of_links);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues);
         found.extend(queues::parked::findings(self).await?);
+        found.extend(jobs::findings::check(self, &view.topology, now_ms()));
         found.extend(queues::memory_findings::check(self.broker()?).await);
         found.extend(state.queues.check(self, view, roles, now).await?);
         losses::findings::add(&mut found, &lost, &self.broker()?.vhost_names(), now_ms());

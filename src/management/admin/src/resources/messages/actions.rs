@@ -11,12 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use futures_util::future::BoxFuture;
 use isthmus_api::jobs::{
     ActOnMessages, JobPreview, JobProgress, JobStatus, JobTask, MessageAction, SkippedMessages,
 };
 use isthmus_api::previews::ValueChange;
 use isthmus_broker::redrive::Sources;
-use isthmus_broker::{Broker, Client, Room, TrashItem};
+use isthmus_broker::{Broker, Client, Room, TrashItem, Unrestricted};
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
 use isthmus_model::internal::BRIDGE_RETRY_PREFIX;
 use isthmus_model::{
@@ -122,10 +123,39 @@ pub(crate) async fn restore(
     item: &TrashItem,
     to: Arc<str>,
 ) -> Result<Arc<Job>, ApiError> {
+    let work = restoring(api, client, item, Arc::clone(&to), 0).await?;
     let (action, vhost, queue) =
         (MessageAction::Move, item.vhost.to_string(), Arc::clone(&item.name));
+    let task = JobTask { action, vhost, queue, to: Some(to), messages: item.messages };
+    api.jobs.start_restore(caller.user.name(), task, work)
+}
+
+/// The work of a job.
+type Work = Box<dyn FnOnce(Arc<Job>) -> BoxFuture<'static, Result<(), CommandError>> + Send>;
+
+/// What is left of a restore that an earlier leader has begun.
+pub(super) async fn rest_of_restore(api: &Arc<Api>, task: &JobTask) -> Result<Work, ApiError> {
+    let items = api.inspect(|leader| leader.dispatcher().trash(leader.ledger())).await?;
+    let item = items.into_iter().find(|item| *item.vhost == *task.vhost && item.name == task.queue);
+    let (Some(item), Some(to)) = (item, task.to.clone()) else {
+        return Err(CommandError::NotFound("its item was deleted from the trash".to_owned()).into());
+    };
+    let client = api.broker()?.client(Arc::clone(&item.vhost), Box::new(Unrestricted)).await?;
+    // The stored progress is up to a second old.
+    restoring(api, client, &item, to, task.messages.saturating_sub(item.messages)).await
+}
+
+/// The work of a restore, which has moved `done` messages before.
+async fn restoring(
+    api: &Arc<Api>,
+    client: Client,
+    item: &TrashItem,
+    to: Arc<str>,
+    done: u64,
+) -> Result<Work, ApiError> {
+    let (vhost, queue) = (item.vhost.to_string(), Arc::clone(&item.name));
     let request = ActOnMessages {
-        action,
+        action: MessageAction::Move,
         to: Some(to.to_string()),
         sequences: None,
         selector: None,
@@ -133,22 +163,27 @@ pub(crate) async fn restore(
         all: true,
         dry_run: false,
     };
-    let operation = Arc::new(Operation::new(api, &vhost, Arc::clone(&queue), request).await?);
+    let operation = Arc::new(Operation::new(api, &vhost, queue, request).await?);
     let mut change = Changed::new(Action::Created, MESSAGES, &vhost, &item.queue);
     let target = ValueChange { field: "to".to_owned(), old: None, new: Some((*to).into()) };
     change.values.extend((to != item.queue).then_some(target));
-    let task = JobTask { action, vhost, queue, to: Some(to), messages: item.messages };
-    let (broker, owner, id) = (api.broker()?.clone(), Arc::clone(api), item.id.0);
-    api.jobs.start(caller.user.name(), task, |job| {
+    let (broker, api, item) = (api.broker()?.clone(), Arc::clone(api), item.clone());
+    Ok(Box::new(move |job| {
+        let (owner, id) = (Arc::clone(&api), item.id.0);
         let audited = api.audit_messages((&item.vhost, &item.queue), async move {
-            let mut progress = Progress::default();
+            let goals = Goals::from_iter((done > 0).then_some((to, done)));
+            let mut progress = Progress { done, goals, looked_at: done };
             let result = operation.run(&broker, &client, &job, &mut progress).await;
+            // The next leader continues the restore, and records all of it.
+            if matches!(result, Err(CommandError::NotLeader)) || job.save().await.is_err() {
+                return (Err(CommandError::NotLeader), Vec::new());
+            }
             owner.finish_restore(id).await;
             (change.operation, change.messages) = (Some("restored"), Some(progress.done));
             (result, Vec::from_iter((progress.done > 0).then_some(change)))
         });
-        async { audited.await? }
-    })
+        Box::pin(async { audited.await? })
+    }))
 }
 
 /// Refuses a target in which the messages would expire on arrival, without a dead-letter target.
@@ -586,7 +621,7 @@ impl Filter for Look {
 #[cfg(test)]
 mod tests {
     use axum::http::Method;
-    use isthmus_broker::{Receive, Unrestricted};
+    use isthmus_broker::Receive;
     use isthmus_model::{Batch, BatchBuilder, EncodingId, RecordFlags};
     use serde_json::{Value, json};
 

@@ -1,77 +1,108 @@
 //! Work that goes on after its request was answered: its progress, and stopping it.
 //!
-//! Jobs are in the memory of the node that leads. What they do takes effect step by step, so a job that
-//! ends early, with its node or by request, leaves everything in order.
+//! A job runs on the leader, and its `record` is replicated. What it does takes effect step by
+//! step, so one that ends early leaves everything in order. For the next leader, see `takeover`.
 
-use std::collections::VecDeque;
+pub(crate) mod findings;
+mod job;
+mod record;
+mod takeover;
+
+use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use isthmus_api::jobs::{JobProgress, JobState, JobStatus, JobTask};
+use isthmus_api::jobs::{JobState, JobStatus, JobTask};
+use isthmus_broker::{Broker, Settings};
 use isthmus_model::{CommandError, now_ms};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+pub(crate) use self::job::Job;
+use self::record::Record;
 use crate::api::caller::{Caller, Tag};
-use crate::api::{ApiError, ApiState};
+use crate::api::{Api, ApiError, ApiState};
 
 /// Jobs that may run at a time.
 const RUNNING_MAX: usize = 8;
 
-/// Jobs that are remembered once they have ended.
-const REMEMBERED_MAX: usize = 100;
-
-/// How long a request waits for its job to end.
-const WAIT: Duration = Duration::from_secs(2);
-
-/// The jobs of this node.
-#[derive(Debug, Default)]
-pub(crate) struct Jobs(Mutex<VecDeque<Arc<Job>>>);
-
-/// One job.
-#[derive(Debug)]
-pub(crate) struct Job {
-    id: u64,
-    user: Arc<str>,
-    /// Its user was deleted.
-    is_orphaned: AtomicBool,
-    is_stopping: AtomicBool,
-    task: JobTask,
-    progress: Mutex<JobProgress>,
-    started_at: u64,
-    ended_at: OnceLock<u64>,
-    ended: watch::Sender<Option<Result<(), Failure>>>,
+/// The jobs of the cluster.
+#[derive(Default)]
+pub(crate) struct Jobs {
+    known: Mutex<Known>,
+    /// Held while a record is changed by anything but its own job.
+    editing: tokio::sync::Mutex<()>,
 }
 
-/// Why a job has failed.
-#[derive(Clone, Debug, thiserror::Error)]
-enum Failure {
-    #[error("{0}")]
-    Refused(#[from] CommandError),
-    #[error("the job failed with an internal error; see the broker's log")]
-    Panicked,
+#[derive(Default)]
+struct Known {
+    broker: Option<(Broker, watch::Receiver<Settings>)>,
+    /// Those that run on this node. They are ahead of their stored records.
+    running: BTreeMap<u64, Arc<Job>>,
+    stored: BTreeMap<u64, Record>,
+    last_id: u64,
 }
 
-impl From<Failure> for ApiError {
-    fn from(failure: Failure) -> ApiError {
-        match failure {
-            Failure::Refused(error) => error.into(),
-            Failure::Panicked => ApiError::Failed(failure.to_string()),
+impl Known {
+    /// Oldest first.
+    fn records(&self) -> Vec<Record> {
+        let mut all = self.stored.clone();
+        all.extend(self.running.iter().map(|(id, job)| (*id, job.record())));
+        all.into_values().collect()
+    }
+
+    fn launch<W: Future<Output = Result<(), CommandError>> + Send + 'static>(
+        &mut self,
+        record: Record,
+        work: impl FnOnce(Arc<Job>) -> W,
+    ) -> Result<Arc<Job>, ApiError> {
+        let (broker, _) = self.broker.as_ref().ok_or(ApiError::Unavailable)?;
+        let id = record.id;
+        let job = Job::spawn(broker.clone(), record, work);
+        self.running.insert(id, Arc::clone(&job));
+        Ok(job)
+    }
+
+    fn new_record(&mut self, user: &Arc<str>, task: JobTask) -> Result<Record, ApiError> {
+        if self.running.len() >= RUNNING_MAX {
+            let why = format!(
+                "{RUNNING_MAX} jobs are already running: wait for one, or stop it with DELETE \
+                 /api/jobs/ID"
+            );
+            return Err(ApiError::Broker(CommandError::Limit(why)));
         }
+        let newest =
+            self.stored.keys().next_back().map_or(self.last_id, |id| self.last_id.max(*id));
+        // By the time, so that no job has the ID of one after the backup that was restored.
+        self.last_id = now_ms().max(newest + 1);
+        Ok(Record::new(self.last_id, user, task))
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing is left half done under these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Jobs {
-    /// Starts `work` for a user. `task` describes it.
+    pub(crate) fn connect(&self, broker: Broker) {
+        let mut settings = broker.settings();
+        settings.mark_changed();
+        self.known.lock().broker = Some((broker, settings));
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        let mut guard = self.known.lock();
+        let known = &mut *guard;
+        // First, because a job has stored its result when it ends.
+        known.running.retain(|_, job| !job.has_ended());
+        if let Some((_, settings)) = &mut known.broker
+            && settings.has_changed().unwrap_or(false)
+        {
+            let settings = settings.borrow_and_update().clone();
+            known.stored = Record::all(&settings).map(|record| (record.id, record)).collect();
+        }
+        guard
+    }
+
+    /// Starts `work` for a user. `task` describes it. The next leader reports it as interrupted.
     ///
     /// # Errors
     /// If too many jobs run already.
@@ -81,129 +112,84 @@ impl Jobs {
         task: JobTask,
         work: impl FnOnce(Arc<Job>) -> W,
     ) -> Result<Arc<Job>, ApiError> {
-        let mut jobs = lock(&self.0);
-        if jobs.iter().filter(|job| job.is_running()).count() >= RUNNING_MAX {
-            let why = format!(
-                "{RUNNING_MAX} jobs are already running: wait for one, or stop it with DELETE \
-                 /api/jobs/ID"
-            );
-            return Err(ApiError::Broker(CommandError::Limit(why)));
-        }
-        while jobs.len() >= REMEMBERED_MAX
-            && let Some(at) = jobs.iter().position(|job| !job.is_running())
-        {
-            jobs.remove(at);
-        }
-        // By the time, so that no job has the id of one before a restart.
-        let id = now_ms().max(jobs.back().map_or(0, |job| job.id + 1));
-        let job = Arc::new(Job {
-            id,
-            user: Arc::clone(user),
-            is_orphaned: AtomicBool::new(false),
-            is_stopping: AtomicBool::new(false),
-            task,
-            progress: Mutex::default(),
-            started_at: now_ms(),
-            ended_at: OnceLock::new(),
-            ended: watch::Sender::new(None),
-        });
-        let (working, work) = (Arc::clone(&job), work(Arc::clone(&job)));
-        jobs.push_back(Arc::clone(&job));
-        // A task of its own, so that a job which panics has ended, too.
-        let work = isthmus_tasks::reported("api-request", work).spawn();
-        isthmus_tasks::reported("api-request", async move {
-            let result = match work.await {
-                Ok(result) => result.map_err(Failure::from),
-                Err(_) => Err(Failure::Panicked),
-            };
-            working.ended_at.get_or_init(now_ms);
-            working.ended.send_replace(Some(result));
-        })
-        .spawn();
-        Ok(job)
+        let mut known = self.known();
+        let record = known.new_record(user, task)?;
+        known.launch(record, work)
     }
 
-    /// Hides the jobs of a deleted user from a new user with the same name.
-    pub(crate) fn disown(&self, user: &str) {
-        for job in lock(&self.0).iter().filter(|job| *job.user == *user) {
-            job.is_orphaned.store(true, Ordering::Relaxed);
-        }
+    /// As [`Jobs::start`], for a restore from the trash, which the next leader continues.
+    pub(super) fn start_restore<W: Future<Output = Result<(), CommandError>> + Send + 'static>(
+        &self,
+        user: &Arc<str>,
+        task: JobTask,
+        work: impl FnOnce(Arc<Job>) -> W,
+    ) -> Result<Arc<Job>, ApiError> {
+        let mut known = self.known();
+        let record = Record { is_restore: true, ..known.new_record(user, task)? };
+        known.launch(record, work)
     }
 
+    /// Whether a job runs on a queue, or waits for this leader to take it over.
     pub(crate) fn is_running_on(&self, vhost: &str, queue: &str) -> bool {
-        let is_on = |job: &Arc<Job>| job.task.vhost == vhost && *job.task.queue == *queue;
-        lock(&self.0).iter().any(|job| is_on(job) && job.is_running())
+        self.ends_on(vhost, queue).contains(&None)
     }
 
-    fn seen_by(&self, caller: &Caller) -> Vec<Arc<Job>> {
-        let is_own =
-            |job: &Job| job.user == *caller.user.name() && !job.is_orphaned.load(Ordering::Relaxed);
-        let is_seen = |job: &&Arc<Job>| is_own(job) || caller.is(Tag::Administrator);
-        lock(&self.0).iter().filter(is_seen).cloned().collect()
+    /// When a job last worked on a queue, in Unix milliseconds.
+    pub(crate) fn last_active_on(&self, vhost: &str, queue: &str) -> Option<u64> {
+        self.ends_on(vhost, queue).into_iter().map(|end| end.unwrap_or_else(now_ms)).max()
     }
 
-    fn find(&self, caller: &Caller, id: &str) -> Result<Arc<Job>, ApiError> {
+    fn ends_on(&self, vhost: &str, queue: &str) -> Vec<Option<u64>> {
+        let known = self.known();
+        let running = known.running.values().filter(|job| job.is_on(vhost, queue));
+        let stored = known.stored.values().filter(|record| record.is_on(vhost, queue));
+        running.map(|_| None).chain(stored.map(|record| record.status.ended_at)).collect()
+    }
+
+    fn seen_by(&self, caller: &Caller) -> Vec<Record> {
+        let mut all = self.known().records();
+        all.retain(|record| record.is_of(caller.user.name()) || caller.is(Tag::Administrator));
+        all
+    }
+
+    fn find(&self, caller: &Caller, id: &str) -> Result<Record, ApiError> {
         let mut jobs = self.seen_by(caller).into_iter();
-        jobs.find(|job| job.id.to_string() == id).ok_or(ApiError::NotFound)
+        jobs.find(|record| record.status.id == id).ok_or(ApiError::NotFound)
     }
 }
 
-impl Job {
-    /// Whether it is to end early.
-    pub(crate) fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_progress(&self, progress: JobProgress) {
-        *lock(&self.progress) = progress;
-    }
-
-    fn is_running(&self) -> bool {
-        self.ended.borrow().is_none()
-    }
-
-    fn status(&self) -> JobStatus {
-        let (state, reason) = match &*self.ended.borrow() {
-            None if self.is_stopping() => (JobState::Stopping, None),
-            None => (JobState::Running, None),
-            Some(Ok(())) if self.is_stopping() => (JobState::Stopped, None),
-            Some(Ok(())) => (JobState::Done, None),
-            Some(Err(error)) => (JobState::Failed, Some(error.to_string())),
+impl Api {
+    /// Changes and stores the record of a job, whether or not that runs.
+    async fn edit_job(&self, id: u64, edit: impl FnOnce(&mut Record)) -> Result<(), ApiError> {
+        let _guard = self.jobs.editing.lock().await;
+        let (job, stored) = {
+            let known = self.jobs.known();
+            (known.running.get(&id).cloned(), known.stored.get(&id).cloned())
         };
-        JobStatus {
-            id: self.id.to_string(),
-            state,
-            reason,
-            user: Arc::clone(&self.user),
-            started_at: self.started_at,
-            ended_at: self.ended_at.get().copied(),
-            task: self.task.clone(),
-            progress: lock(&self.progress).clone(),
+        match (job, stored) {
+            (Some(job), _) => job.save_with(edit).await?,
+            (None, Some(mut record)) => {
+                edit(&mut record);
+                record.store(&self.broker()?.operator().await?).await?;
+            }
+            (None, None) => {}
         }
+        Ok(())
     }
 
-    /// The response to the request that started it: 200 with its result or, if that takes longer,
-    /// 202 with its progress so far.
-    ///
-    /// # Errors
-    /// Why it did nothing at all.
-    pub(crate) async fn response(&self) -> Result<(StatusCode, Json<JobStatus>), ApiError> {
-        let mut ended = self.ended.subscribe();
-        let is_over = tokio::time::timeout(WAIT, ended.wait_for(Option::is_some)).await.is_ok();
-        if !is_over {
-            return Ok((StatusCode::ACCEPTED, Json(self.status())));
+    /// Hides the jobs of a user who is being deleted from a new user with the same name.
+    pub(crate) async fn disown_jobs(&self, user: &str) -> Result<(), ApiError> {
+        let mut records = self.jobs.known().records();
+        records.retain(|record| record.is_of(user));
+        for record in records {
+            self.edit_job(record.id, |record| record.is_orphaned = true).await?;
         }
-        let has_done = lock(&self.progress).done > 0;
-        let failure = self.ended.borrow().clone().and_then(Result::err);
-        match failure {
-            Some(error) if !has_done => Err(error.into()),
-            _ => Ok((StatusCode::OK, Json(self.status()))),
-        }
+        Ok(())
     }
 }
 
 pub(super) async fn list(State(api): ApiState, caller: Caller) -> Json<Vec<JobStatus>> {
-    Json(api.jobs.seen_by(&caller).iter().map(|job| job.status()).collect())
+    Json(api.jobs.seen_by(&caller).into_iter().map(|record| record.status).collect())
 }
 
 pub(super) async fn get(
@@ -211,7 +197,7 @@ pub(super) async fn get(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<JobStatus>, ApiError> {
-    Ok(Json(api.jobs.find(&caller, &id)?.status()))
+    Ok(Json(api.jobs.find(&caller, &id)?.status))
 }
 
 pub(super) async fn stop(
@@ -219,27 +205,36 @@ pub(super) async fn stop(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<JobStatus>, ApiError> {
-    let job = api.jobs.find(&caller, &id)?;
-    if job.is_running() {
-        job.is_stopping.store(true, Ordering::Relaxed);
-    }
-    Ok(Json(job.status()))
+    let stop = |record: &mut Record| match record.status.state {
+        JobState::Running => record.status.state = JobState::Stopping,
+        // Its user gives up the rest, which ends its finding.
+        JobState::Failed if record.status.interrupted => record.status.state = JobState::Stopped,
+        _ => {}
+    };
+    api.edit_job(api.jobs.find(&caller, &id)?.id, stop).await?;
+    Ok(Json(api.jobs.find(&caller, &id)?.status))
 }
 
 #[cfg(test)]
 mod tests {
-    use isthmus_api::jobs::MessageAction;
+    use std::time::Duration;
 
+    use axum::http::{Method, StatusCode};
+    use isthmus_api::jobs::{JobProgress, MessageAction};
+    use serde_json::Value;
+
+    use super::takeover::REMEMBERED_MAX;
     use super::*;
+    use crate::api::tests::World;
 
     fn task() -> JobTask {
         let action = MessageAction::Delete;
         JobTask { action, vhost: "/".into(), queue: "q".into(), to: None, messages: 3 }
     }
 
-    async fn fail(job: Arc<Job>, done: u64) -> Result<(), CommandError> {
+    async fn fail(job: Arc<Job>, done: u64, error: CommandError) -> Result<(), CommandError> {
         job.set_progress(JobProgress { done, ..JobProgress::default() });
-        Err(CommandError::NotLeader)
+        Err(error)
     }
 
     async fn break_down(_: Arc<Job>) -> Result<(), CommandError> {
@@ -248,8 +243,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_so_many_jobs_run_and_those_that_ended_are_forgotten() {
-        let jobs = Jobs::default();
-        let anna: Arc<str> = "anna".into();
+        let (world, anna) = (World::start(), "anna".into());
+        let jobs = &world.api.jobs;
         let until_stopped = |job: Arc<Job>| async move {
             while !job.is_stopping() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -259,40 +254,59 @@ mod tests {
         let start = || jobs.start(&anna, task(), until_stopped);
         let running: Vec<_> = (0..RUNNING_MAX).map(|_| start().expect("there is room")).collect();
         assert!(matches!(start(), Err(ApiError::Broker(CommandError::Limit(_)))));
-        assert_eq!(running[0].status().state, JobState::Running);
+        assert_eq!(running[0].record().status.state, JobState::Running);
         for job in &running {
-            job.is_stopping.store(true, Ordering::Relaxed);
+            world.ask(Method::DELETE, &format!("jobs/{}", job.record().id), &Value::Null).await;
             let (status, _) = job.response().await.expect("it did not fail");
             assert_eq!(status, StatusCode::OK);
         }
-        assert_eq!(running[0].status().state, JobState::Stopped);
+        assert_eq!(running[0].record().status.state, JobState::Stopped);
         for _ in 0..REMEMBERED_MAX {
             let job = jobs.start(&anna, task(), |_| async { Ok(()) }).expect("there is room");
             assert!(job.response().await.is_ok());
         }
-        let left = lock(&jobs.0);
+        world.api.supervise_jobs().await.expect("it leads");
+        let left = jobs.known().records();
         assert_eq!(left.len(), REMEMBERED_MAX);
-        assert!(left.iter().is_sorted_by(|a, b| a.id < b.id));
+        assert!(left.iter().all(|record| record.status.state == JobState::Done));
     }
 
     #[tokio::test]
     async fn job_that_panics_leaves_its_place_to_others() {
-        let (jobs, anna) = (Jobs::default(), "anna".into());
+        let (world, anna) = (World::start(), "anna".into());
         for _ in 0..=RUNNING_MAX {
-            let job = jobs.start(&anna, task(), break_down).expect("there is room");
+            let job = world.api.jobs.start(&anna, task(), break_down).expect("there is room");
             assert!(matches!(job.response().await, Err(ApiError::Failed(_))));
-            assert_eq!(job.status().state, JobState::Failed);
+            assert_eq!(job.record().status.state, JobState::Failed);
         }
     }
 
     #[tokio::test]
     async fn job_that_did_nothing_answers_with_its_failure() {
-        let (jobs, anna) = (Jobs::default(), "anna".into());
-        let job = jobs.start(&anna, task(), |job| fail(job, 0)).expect("there is room");
-        assert!(job.response().await.is_err());
-        let job = jobs.start(&anna, task(), |job| fail(job, 3)).expect("there is room");
+        let (world, anna) = (World::start(), "anna".into());
+        let full = || CommandError::Limit("full".to_owned());
+        let start = |done| world.api.jobs.start(&anna, task(), |job| fail(job, done, full()));
+        assert!(start(0).expect("there is room").response().await.is_err());
+        let job = start(3).expect("there is room");
         assert!(job.response().await.is_ok(), "half is done: the response tells how much");
-        assert_eq!(job.status().state, JobState::Failed);
-        assert_eq!(job.status().reason, Some(CommandError::NotLeader.to_string()));
+        let JobStatus { state, reason, interrupted, .. } = job.record().status;
+        assert_eq!(
+            (state, reason, interrupted),
+            (JobState::Failed, Some(full().to_string()), false)
+        );
+    }
+
+    #[tokio::test]
+    async fn job_that_loses_its_leader_is_left_to_the_next() {
+        let (world, anna) = (World::start(), "anna".into());
+        let job = world.api.jobs.start(&anna, task(), |job| fail(job, 2, CommandError::NotLeader));
+        let (status, _) = job.expect("there is room").response().await.expect("it is stored");
+        assert_eq!(status, StatusCode::ACCEPTED);
+        assert!(world.api.jobs.is_running_on("/", "q"));
+        world.api.supervise_jobs().await.expect("it leads");
+        let JobStatus { state, interrupted, progress, .. } =
+            world.api.jobs.known().records().remove(0).status;
+        assert_eq!((state, interrupted, progress.done), (JobState::Failed, true, 2));
+        assert!(!world.api.jobs.is_running_on("/", "q"));
     }
 }

@@ -30,6 +30,6 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/exchanges/{vhost}/{name}/publish" management publish::post "Publish a message";
     get    "/api/jobs" management jobs::list "The jobs of this user; for administrators, of all";
     get    "/api/jobs/{id}" management jobs::get "The progress of a job";
-    delete "/api/jobs/{id}" management jobs::stop "Stop a job; completed work is not undone";
+    delete "/api/jobs/{id}" management jobs::stop "Stop a job, or dismiss an interrupted one; completed work is not undone";
     get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
 };

@@ -69,7 +69,11 @@ impl Api {
             (leader.dispatcher().trash(leader.ledger()), leader.dispatcher().unix_time())
         });
         let (stored, now) = read.await?;
-        Ok((stored.into_iter().map(Item::read).collect(), now.as_millis()))
+        let mut items = Vec::from_iter(stored.into_iter().map(Item::read));
+        for item in &mut items {
+            item.restored_ms = self.jobs.last_active_on(&item.stored.vhost, &item.stored.name);
+        }
+        Ok((items, now.as_millis()))
     }
 
     async fn trash_item(&self, id: u64) -> Result<Item, ApiError> {

@@ -23,6 +23,8 @@ pub(super) struct Item {
     pub(super) stored: isthmus_broker::TrashItem,
     pub(super) operation: TrashOperation,
     time_ms: u64,
+    /// When a restore last worked on it. What that has left is kept for another retention period.
+    pub(super) restored_ms: Option<u64>,
     pub(super) bytes: u64,
 }
 
@@ -33,11 +35,12 @@ impl Item {
             None => TrashOperation::Purge,
         };
         let (time_ms, bytes) = (number(&stored.record, TIME), number(&stored.record, BYTES));
-        Item { stored, operation, time_ms, bytes }
+        Item { stored, operation, time_ms, restored_ms: None, bytes }
     }
 
     pub(super) fn expires_at(&self, limits: TrashLimits) -> u64 {
-        self.time_ms.saturating_add(limits.retention.as_millis() as u64)
+        let since_ms = self.time_ms.max(self.restored_ms.unwrap_or(0));
+        since_ms.saturating_add(limits.retention.as_millis() as u64)
     }
 
     pub(super) fn show(&self, limits: TrashLimits) -> TrashItem {

@@ -338,8 +338,8 @@ pub(crate) async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
         }
     }
     api.definitions()?.revoke_grants(name).await?;
+    api.disown_jobs(name).await?;
     set_with(&mut operator, SettingKey::global(SettingKind::User, name), None).await?;
-    api.jobs.disown(name);
     connections::close_all_of(api.broker()?, name);
     Ok(())
 }
