@@ -111,6 +111,7 @@ def test_a_data_stream_keeps_undelivered_records_beyond_its_default_retention(
     assert default.summary()["RetentionPeriodHours"] == 24
 
     restart_days_later(broker, 2)
+    operator = Operator(broker)
     eventually(lambda: (in_shards(default), in_shards(chosen)) == (2, 0), PATIENCE_S)
     waiting.wait_for(broker, state="retrying", lag=2, lost=0)
     assert "delivery_stream_overtaken" not in operator.findings("delivery_stream", waiting.name)
