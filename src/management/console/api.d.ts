@@ -1186,9 +1186,9 @@ export interface DataStreamSummary {
 export interface DatabaseStatus {
   /** When the broker last found that the database had lost committed records. */
   last_rollback_at: number | null
-  /** When the oldest missing record of a redrive arrived. A replay from there clears it. */
+  /** When the oldest missing record of a redrive arrived. A complete replay from there clears it. */
   lost_redrive_from: number | null
-  /** The beginning of a replay that a rollback has undone. A replay from there clears it. */
+  /** The beginning of a replay that a rollback has undone. A complete replay from there clears it. */
   lost_replay_from: number | null
   /**
    * The most records that rollbacks have lost and that were not reloaded.
@@ -1196,9 +1196,9 @@ export interface DatabaseStatus {
    * @default 0
    */
   missing_records: number
-  /** When the broker last found no positions in the offsets table. A replay clears it. */
+  /** When the broker last found no positions in the offsets table. A complete replay clears it. */
   positions_missing_at: number | null
-  /** When it last found older positions after a change of the destination. A replay clears it. */
+  /** When it last found older positions after a change of the destination. A complete replay clears it. */
   positions_outdated_at: number | null
   /**
    * The records that were reloaded then.
@@ -1206,10 +1206,10 @@ export interface DatabaseStatus {
    * @default 0
    */
   reloaded_records: number
-  /** When it last found a new table with the old positions. A replay clears it. */
+  /** When it last found a new table with the old positions. A complete replay clears it. */
   table_replaced_at: number | null
   /**
-   * Whether it has `ON CONFLICT DO UPDATE`. A redrive then overwrites newer rows.
+   * Whether it has `ON CONFLICT DO UPDATE`. A redrive then only inserts missing rows.
    *
    * @default false
    */
@@ -1405,6 +1405,13 @@ export interface DeliveryStreamStatus {
   expired_records: number
   /** Since when every attempt has failed. */
   failing_since: number | null
+  /**
+   * Whether undelivered records stay longer, as direct puts and the records of a data stream with
+   * the default retention do.
+   *
+   * @default false
+   */
+  keeps_undelivered: boolean
   /** Records that are not delivered yet. */
   lag: number
   /** About how many bytes they have. */
@@ -1423,7 +1430,7 @@ export interface DeliveryStreamStatus {
   /** Why an upgrade or an import has paused it. */
   pause_reason: string | null
   receive_rate: number
-  /** How long the source keeps records. Undelivered direct puts do not expire. */
+  /** How long the source keeps records. */
   retention_seconds: number | null
   /** Why the next leader may be unable to decrypt the destination's secret. */
   secret_error: string | null
@@ -2206,6 +2213,13 @@ export interface JobStatus {
   done_to?: Record<string, number> | null
   ended_at?: number | null
   id: string
+  /**
+   * Whether a restart or a change of leader has interrupted it. A restore then continues, and other
+   * jobs fail.
+   *
+   * @default false
+   */
+  interrupted: boolean
   left?: SkippedMessages[] | null
   /** The number of messages that were scanned. */
   looked_at?: number | null
