@@ -198,7 +198,7 @@ def test_both_ends_report_a_broken_link(pair):
     federate(down, up, max_length_bytes=1000, overflow="reject-publish")
     up.wait_bound("amq.fanout", "")
     wrong = json.dumps({"uri": up.uri().replace(":guest@", ":wrong-password@")})
-    assert cli(down, "federation", "create", "up", wrong, "--vhost", down.vhost) == (0, "")
+    assert cli(down, "federation", "update", "up", wrong, "--vhost", down.vhost) == (0, "")
     down.wait_links(1, "error", state="refused")
     assert len(down.api("GET", "federation-links/{vhost}/state/down")) == 1
     buffer = quote("federation: amq.fanout -> east")

@@ -176,7 +176,7 @@ def test_apply_can_be_repeated_and_keeps_the_operators_login(own_isthmus, tmp_pa
     password = tmp_path / "password"
     password.touch(0o600)
     password.write_text("new-secret")
-    run("users", "create", "app", "--tags", "management", "--new-password-file", password)
+    run("users", "update", "app", "--tags", "management", "--new-password-file", password)
     run("permissions", "create", "app", "--read", "^a$")
     before = run("definitions", "export")
     text = run("migrate", "apply", tmp_path, status=2)

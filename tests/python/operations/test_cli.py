@@ -101,7 +101,11 @@ def test_standard_verbs(cli: Cli, noun: str, create: str, update: str, shown: st
         assert "sample" in error and f"`isthmus {noun} " in error, line
         assert "404" not in error and "/api/" not in error
     cli(f"{noun} create sample {create}")
+    if noun not in ("users", "data-streams"):
+        cli(f"{noun} create sample {create}")
     cli(f"{noun} update sample {update}")
+    if noun not in ("queues", "streams", "topics", "vhosts"):
+        assert "already exists" in cli(f"{noun} create sample {create}", 1)
     text = cli(f"{noun} show sample")
     assert all(word in text for word in shown.split())
     assert "password hash" not in text and "hush" not in text

@@ -55,7 +55,7 @@ def test_a_policy_removes_what_its_preview_says(isthmus, cli, name, keys, left, 
         assert code == 1 and f"{50 - left} messages at" in screen and ready(cli, name) == 50
     cli(create)
     eventually(lambda: ready(cli, name) == left)
-    cli(f"policies delete {name}")
+    cli(f"policies delete {name} --yes")
 
 
 def test_a_preview_counts_a_backlog_that_returns_to_its_ttl(isthmus, cli, name) -> None:
@@ -200,7 +200,7 @@ def test_a_redrive_to_a_deleted_queue_promises_nothing(isthmus, cli, name) -> No
     cli(f"policies create {name} ^{name}$ max-length=1 dead-letter-queue={name}-dead")
     eventually(lambda: ready(cli, name) == 1)
     redrive = f"queues redrive {name}-dead --dry-run"
-    cli(f"policies delete {name}")
+    cli(f"policies delete {name} --yes")
     eventually(lambda: cli.json(redrive)["messages"] == 5)
     cli(f"queues delete {name}")
     assert cli.json(redrive)["messages"] == 0 and "does not exist" in cli(redrive)

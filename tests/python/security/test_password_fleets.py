@@ -45,18 +45,21 @@ def is_answered(device: socket.socket) -> bool:
 def test_generated_passwords_work_and_are_never_upgraded(own_isthmus: Broker, tmp_path: Path) -> None:
     broker, names = own_isthmus, [f"meter-{number}" for number in range(300)]
     api(broker, "users/meter-0", {"password": "secret", "tags": "device"}, "PUT")
+    api(broker, "permissions/%2F/meter-0", {"configure": ".*", "write": ".*", "read": ".*"}, "PUT")
+    installed = api(broker, "users/meter-0")["password_hash"]
     (tmp_path / "names").write_text("\n".join([*names, "meter-1"]))
     ran = users(broker, "create", "--names", tmp_path / "names", "--generate-password", "--full-access", "/")
     passwords = printed(ran)
-    assert list(passwords) == names and len(set(passwords.values())) == 300, ran.stderr
-    assert "299 users added, 1 updated" in ran.stderr
+    assert list(passwords) == names[1:] and len(set(passwords.values())) == 299, ran.stderr
+    assert "299 users added; 1 existing user not changed" in ran.stderr
     before = api(broker, "users")
-    assert all(logs_in(broker, name, passwords[name]) for name in names[:3])
-    assert not logs_in(broker, "meter-0") and not logs_in(broker, "meter-0", passwords["meter-1"])
+    assert all(logs_in(broker, name, passwords[name]) for name in names[1:3])
+    assert not logs_in(broker, "meter-1") and not logs_in(broker, "meter-1", passwords["meter-2"])
+    assert api(broker, "users/meter-0")["password_hash"] == installed
     assert api(broker.restart(), "users") == before
     rotated = json.loads(users(broker, "update", "meter-0", "--generate-password", "--json").stdout)
     assert logs_in(broker, "meter-0", rotated["meter-0"])
-    assert not logs_in(broker, "meter-0", passwords["meter-0"])
+    assert not logs_in(broker, "meter-0")
     assert api(broker, "users/meter-0")["tags"] == ["device"]
     audit_log = json.dumps(api(broker, "activity"))
     assert "meter-0" in audit_log and rotated["meter-0"] not in audit_log + broker.log()

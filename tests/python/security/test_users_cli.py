@@ -36,7 +36,7 @@ def on_terminal(broker, answer, *words):
         os.close(terminal)
 
 
-@pytest.mark.parametrize("how", ["update --new-password", "create", "api"])
+@pytest.mark.parametrize("how", ["update --new-password", "api"])
 def test_a_new_password_keeps_the_rest(isthmus, name, how):
     kept = {"tags": ["monitoring", "team"], "loopback_only": True, "limits": {"max-connections": 3}}
     api(isthmus, "PUT", f"users/{name}", {"password": "old"} | kept)
@@ -50,6 +50,16 @@ def test_a_new_password_keeps_the_rest(isthmus, name, how):
     ] == [200, 401]
 
 
+def test_create_changes_no_existing_user(isthmus, name):
+    api(isthmus, "PUT", f"users/{name}", {"password": "old", "tags": "management"})
+    for option in "--tags=", "--certificate", "--generate-password":
+        result = users(isthmus, "create", name, option)
+        assert (result.returncode, result.stdout) == (1, "") and "already exists" in result.stderr
+    result = users(isthmus, "create", name, f"{name}-2", "--tags=monitoring")
+    assert result.stdout == f"user {name}-2 added; 1 existing user not changed\n"
+    assert ask(isthmus, "GET", "whoami", user=f"{name}:old").json["tags"] == ["management"]
+
+
 def test_a_new_password_needs_a_user_and_a_password(isthmus, name):
     assert "there is no user" in users(isthmus, "update", name, "--new-password").stderr
     assert users(isthmus, "create", name).stdout == f"user {name} added\n"
@@ -61,16 +71,10 @@ def test_a_new_password_needs_a_user_and_a_password(isthmus, name):
 def test_a_terminal_asks_before_the_last_administrator_is_removed(own_isthmus):
     broker = own_isthmus
     api(broker, "PUT", "users/no-login", {"password_hash": "", "tags": "administrator"})
-    for words in (
-        "delete guest",
-        "update guest --tags monitoring",
-        "create guest --tags=",
-        "create guest --certificate",
-    ):
+    for words in ("delete guest", "update guest --tags monitoring"):
         result = on_terminal(broker, b"\n", *words.split())
         assert (result.returncode, WARNING in result.stderr) == (1, True), words
     users(broker, "create", "second", "--tags=administrator")
-    assert on_terminal(broker, b"n\n", "create", "guest", "second", "--tags=").returncode == 1
     result = on_terminal(broker, b"", "delete", "second")
     assert (result.returncode, result.stderr) == (0, "")
     assert on_terminal(broker, b"y\n", "delete", "guest").returncode == 0
@@ -89,7 +93,7 @@ def test_unknown_tags_get_a_warning(isthmus, name):
     )
     for words in (
         ["update", name, "--tags"],
-        ["create", name, "--tags"],
+        ["create", f"{name}-2", "--tags"],
         ["update", name, "--new-password", "--tags"],
     ):
         result = users(isthmus, *words, "management,monitor", password=words[0])

@@ -396,7 +396,7 @@ impl Actor<'_> {
     }
 
     /// Whether the subscriber has lost a permission that the subscription needs.
-    async fn has_lapsed(&self, subscription: &Subscription) -> bool {
+    pub(super) async fn has_lapsed(&self, subscription: &Subscription) -> bool {
         let checked = async {
             routing::check_topic(self.shared, subscription).await?;
             routing::check_endpoint(self.shared, subscription).await

@@ -25,7 +25,7 @@ use super::listing::{Item, listing, with_backlogs};
 use super::rows::{self, SubscriptionRow, TopicRow, may_see_subscriptions, visit};
 use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
-use super::{INVALID, QUEUE_PREFIX, archive, invalid, publish, routing};
+use super::{INVALID, QUEUE_PREFIX, archive, invalid, mobile, publish, routing};
 use crate::common::error::{Code, Error};
 use crate::common::shared::Shared;
 use crate::firehose;
@@ -87,7 +87,7 @@ impl TopicOperations for ManagedTopic {
 
     fn subscribe(&self, request: SubscribeToTopic) -> Pending<'_, TopicSubscription> {
         pending(async move {
-            let SubscribeToTopic { protocol, mut endpoint, attributes } = request;
+            let SubscribeToTopic { protocol, mut endpoint, attributes, create_only } = request;
             let actor = &self.actor();
             let protocol = Protocol::parse(&protocol)?;
             if protocol == Protocol::Sqs && !endpoint.starts_with("arn:") {
@@ -96,6 +96,16 @@ impl TopicOperations for ManagedTopic {
                 let (topic, account) = (self.topic()?, &actor.account);
                 endpoint =
                     firehose::Arn { region: topic.region(), account, name: &endpoint }.to_string();
+            }
+            if create_only {
+                let topic = actor.topic(Need::Read, &self.name).await?;
+                let endpoint = mobile::normalized(protocol, &endpoint);
+                let old = actor.shared.sns().catalog().of_endpoint(&topic, protocol, &endpoint);
+                if let Some(old) = old.filter(|old| old.state != State::Unsubscribed)
+                    && !actor.has_lapsed(&old).await
+                {
+                    return Err(invalid("a subscription of this endpoint already exists"));
+                }
             }
             let created =
                 actor.subscribe(&self.name, protocol, &endpoint, &texts(attributes)).await?;

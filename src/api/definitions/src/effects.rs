@@ -1,7 +1,6 @@
 //! What changed policies do to the existing queues. The core decides which policy applies and what it
 //! discards, so a preview cannot differ from the change.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,8 +8,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_api::previews::{PolicyEffects, QueueEffect, ValueChange};
-use isthmus_broker::{Effective, Policies, Policy, PolicyImpact, Room, Settings, Topology};
-use isthmus_model::{QueueDef, QueueId, SettingKey, SettingKind, Table, Value, json as convert};
+use isthmus_broker::{Effective, Leader, Policies, Policy, PolicyImpact, Room, Settings, Topology};
+use isthmus_model::{
+    DeathReason, QueueDef, QueueId, SettingKey, SettingKind, Table, Value, json as convert,
+};
 
 use crate::definitions::blocking;
 use crate::export::SLICE;
@@ -19,7 +20,8 @@ use crate::{Definitions, Error};
 /// A policy or an operator policy, and its new value; `None` deletes it.
 pub type PolicyChange = (SettingKey, Option<Arc<Table>>);
 
-const LISTED_MAX: usize = 100;
+/// How long the queues of a slice may occupy the engine. Adding up sizes takes time for each message.
+const TURN_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// A pattern that backtracks can take a millisecond for each name.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -68,6 +70,28 @@ struct Concerned {
     id: QueueId,
     policies: [Effective; 2],
     effect: QueueEffect,
+    /// Whether a policy skips it whose dead-letter target the user expects it to get.
+    misses_target: bool,
+}
+
+impl Concerned {
+    fn measure(
+        self,
+        leader: &Leader<'_>,
+        rerouted: Option<&Topology>,
+    ) -> (QueueEffect, PolicyImpact) {
+        let Concerned { id, policies: [old, new], effect, misses_target } = self;
+        let (dispatcher, ledger) = (leader.dispatcher(), leader.ledger());
+        let mut impact = dispatcher.policy_impact(ledger, id, (&old, &new), rerouted);
+        let options = dispatcher.queue_options(id);
+        if misses_target
+            && impact.stops_dead_lettering.is_empty()
+            && options.is_some_and(|it| it.dead_letter_exchange.is_none())
+        {
+            impact.stops_dead_lettering.push(DeathReason::Rejected);
+        }
+        (effect, impact)
+    }
 }
 
 /// Why a changed `policy` does not apply to a queue that it names, although no other one overrides it.
@@ -82,6 +106,11 @@ fn why_skipped(key: &SettingKey, policy: &Policy, def: &QueueDef) -> String {
         None if def.is_stream() => format!("policy '{name}' has a key that streams do not support"),
         None => format!("policy '{name}' skips internal queues and its own dead-letter queues"),
     }
+}
+
+/// Whether a policy's definition names a target for dead letters.
+fn has_target(has_key: impl Fn(&str) -> bool) -> bool {
+    ["dead-letter-exchange", "dead-letter-queue"].into_iter().any(has_key)
 }
 
 /// What applies after the changes.
@@ -134,9 +163,17 @@ fn concerned(
                     && policy.names_queue(def)
                     && !alone.of_queue(vhost, def).are_any()
             });
+            let definition = joined(&table_after, vhost, &policies[1]);
+            let misses_target = skipping.is_some_and(|(key, policy, _)| {
+                let skipped = table_after(key).and_then(|table| table.get("definition"));
+                matches!(skipped, Some(Value::Map(it)) if has_target(|key| it.get(key).is_some()))
+                    && policy.unsupported_key(def).is_some()
+                    && !def.is_stream()
+                    && !has_target(|key| definition.contains_key(key))
+            });
             let keys = ValueChange::between(
                 &effective_definition(settings, vhost, &policies[0]),
-                &joined(&table_after, vhost, &policies[1]),
+                &definition,
             );
             let may_be_rerouted =
                 is_rerouted && policies[1].options(def).dead_letter_exchange.is_some();
@@ -154,14 +191,14 @@ fn concerned(
                 skipped_because: skipping.map(|(key, policy, _)| why_skipped(key, policy, def)),
                 ..QueueEffect::default()
             };
-            all.push(Concerned { id: queue.id, policies, effect });
+            all.push(Concerned { id: queue.id, policies, effect, misses_target });
         }
     }
     Ok((all, After { policies: after, rerouted: rerouted.map(Arc::new) }))
 }
 
-/// The room of dead-letter targets, by virtual host and name.
-type Rooms = BTreeMap<(String, Arc<str>), Room>;
+/// The room and the messages of dead-letter targets, by virtual host and name.
+type Rooms = BTreeMap<(String, Arc<str>), (Room, u64)>;
 
 /// Counts what a queue loses. Its dead letters use up `rooms`, which other queues may share.
 fn with_impact(mut effect: QueueEffect, impact: &PolicyImpact, rooms: &mut Rooms) -> QueueEffect {
@@ -175,10 +212,19 @@ fn with_impact(mut effect: QueueEffect, impact: &PolicyImpact, rooms: &mut Rooms
     let arriving = over_limit + impact.dead_lettered_later;
     let mut kept = arriving;
     for name in &impact.targets {
-        let Some(room) = rooms.get_mut(&(effect.vhost.clone(), Arc::clone(name))) else { continue };
-        let fitting = arriving.min(room.messages).min(room.bytes / impact.message_bytes.max(1));
+        let key = (effect.vhost.clone(), Arc::clone(name));
+        let Some((room, messages)) = rooms.get_mut(&key) else { continue };
+        let mut fitting = arriving.min(room.messages);
+        if room.bytes != u64::MAX {
+            let by_size = room.bytes / impact.message_bytes.max(1);
+            if by_size < fitting {
+                // One large dead letter can displace any number of small messages.
+                effect.at_risk += std::mem::take(messages);
+                fitting = by_size;
+            }
+            room.bytes -= fitting * impact.message_bytes;
+        }
         room.messages -= fitting;
-        room.bytes -= fitting * impact.message_bytes;
         kept = kept.min(fitting);
     }
     // A full target refuses them or drops others, unless it dead-letters those in turn.
@@ -201,20 +247,23 @@ impl Definitions {
             let changes = changes.into_iter().collect();
             let shared = topology.clone();
             let finding = move || concerned((&shared, &settings, &policies), changes);
-            let ((mut rest, after), mut impacts) = (blocking(finding).await??, Vec::new());
+            let (mut rest, after) = blocking(finding).await??;
+            let mut impacts = Vec::<(QueueEffect, PolicyImpact)>::new();
             while !rest.is_empty() {
-                let slice = rest.split_off(rest.len().saturating_sub(SLICE));
                 let rerouted = after.rerouted.clone();
-                let measured = self.inspect(move |leader| {
-                    let (dispatcher, ledger) = (leader.dispatcher(), leader.ledger());
-                    let measure = |Concerned { id, policies: [old, new], effect }| {
-                        let impact =
-                            dispatcher.policy_impact(ledger, id, (&old, &new), rerouted.as_deref());
-                        (effect, impact)
-                    };
-                    Vec::from_iter(slice.into_iter().map(measure))
+                let measuring = self.inspect(move |leader| {
+                    let (deadline, mut measured) = (Instant::now() + TURN_TIME_MAX, Vec::new());
+                    while let Some(queue) = rest.pop() {
+                        measured.push(queue.measure(leader, rerouted.as_deref()));
+                        if Instant::now() > deadline {
+                            break;
+                        }
+                    }
+                    (measured, rest)
                 });
-                impacts.append(&mut measured.await?);
+                let measured;
+                (measured, rest) = measuring.await?;
+                impacts.extend(measured);
             }
             impacts.retain(|(effect, impact)| {
                 !effect.keys.is_empty()
@@ -228,7 +277,8 @@ impl Definitions {
                 let measured = self.inspect(move |leader| {
                     let measure = |(vhost, name, policies): Target| {
                         let room = leader.dispatcher().room_under(&vhost, &name, &policies);
-                        ((vhost, name), room)
+                        let status = leader.dispatcher().queue_status(&vhost, &name);
+                        ((vhost, name), (room, status.map_or(0, |(_, stats)| stats.ready)))
                     };
                     Vec::from_iter(slice.into_iter().map(measure))
                 });
@@ -236,7 +286,7 @@ impl Definitions {
             }
             blocking(move || {
                 let each = impacts.into_iter();
-                summed(each.map(|(one, impact)| with_impact(one, &impact, &mut rooms)).collect())
+                PolicyEffects::of(each.map(|(one, it)| with_impact(one, &it, &mut rooms)).collect())
             })
             .await
         })
@@ -265,23 +315,4 @@ fn targets(
         (vhost.clone(), Arc::clone(name), policies)
     };
     names.into_iter().map(target).collect()
-}
-
-fn summed(mut queues: Vec<QueueEffect>) -> PolicyEffects {
-    let mut effects = PolicyEffects::default();
-    for queue in &queues {
-        effects.changed += u64::from(!queue.keys.is_empty());
-        effects.skipped += u64::from(queue.skipped_because.is_some());
-        effects.discarded += queue.discarded;
-        effects.at_risk += queue.at_risk;
-        effects.stop_dead_lettering += u64::from(!queue.stops_dead_lettering.is_empty());
-    }
-    let rank = |it: &QueueEffect| {
-        let is_surprising = it.replaced_policy.is_some() || it.skipped_because.is_some();
-        let stopped = it.stops_dead_lettering.len();
-        Reverse((it.discarded, it.at_risk, stopped, it.dead_lettered, is_surprising))
-    };
-    queues.sort_unstable_by(|a, b| (rank(a), &a.vhost, &a.name).cmp(&(rank(b), &b.vhost, &b.name)));
-    queues.truncate(LISTED_MAX);
-    PolicyEffects { queues, ..effects }
 }

@@ -1,13 +1,18 @@
 //! What a change would do, before it is made.
 
+use std::cmp::Reverse;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::common::Object;
+use crate::common::{ErrorResponse, Object};
 use crate::definitions::LeftOut;
 
-/// What changed policies do to the queues that exist.
+/// The queues that effects list.
+const LISTED_MAX: usize = 100;
+
+/// What changed policies, or a deletion, do to the queues that exist.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyEffects {
     /// The number of queues whose settings change.
@@ -18,7 +23,7 @@ pub struct PolicyEffects {
     pub discarded: u64,
     /// The sum of all queues' `at_risk`.
     pub at_risk: u64,
-    /// The number of queues that have `stops_dead_lettering`.
+    /// The number of queues that have `stops_dead_lettering` or `lost_targets`.
     pub stop_dead_lettering: u64,
     /// The first 100 of both kinds, those that lose most first.
     pub queues: Vec<QueueEffect>,
@@ -34,15 +39,102 @@ pub struct QueueEffect {
     pub keys: Vec<ValueChange>,
     /// Why a policy skips it.
     pub skipped_because: Option<String>,
-    /// Messages above a new length limit that are deleted at once. Estimated for a limit in bytes.
+    /// Messages that are certain to be deleted at once, such as those above a new length limit.
     pub discarded: u64,
-    /// The same, if the queue has a dead-letter target with room for them.
+    /// Messages above a new length limit that go to a dead-letter target with room for them.
     pub dead_lettered: u64,
     /// The most further messages that can be lost, for example to a TTL or a full dead-letter queue.
     pub at_risk: u64,
-    /// The reasons for which messages are dead-lettered now, and may be deleted afterwards: `expired`,
-    /// `maxlen`, `delivery_limit` or `rejected`.
+    /// The reasons for which messages may be deleted afterwards, although they are dead-lettered now
+    /// or a policy that skips the queue asks for it: `expired`, `maxlen`, `delivery_limit` or `rejected`.
     pub stops_dead_lettering: Vec<String>,
+    /// The queues that its dead letters no longer reach after a deletion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_targets: Vec<String>,
+}
+
+impl QueueEffect {
+    pub fn loses_target(&self) -> bool {
+        !self.stops_dead_lettering.is_empty() || !self.lost_targets.is_empty()
+    }
+}
+
+impl PolicyEffects {
+    /// Sums up the effects on all queues.
+    pub fn of(mut queues: Vec<QueueEffect>) -> PolicyEffects {
+        let mut effects = PolicyEffects::default();
+        for queue in &queues {
+            effects.changed += u64::from(!queue.keys.is_empty());
+            effects.skipped += u64::from(queue.skipped_because.is_some());
+            effects.discarded += queue.discarded;
+            effects.at_risk += queue.at_risk;
+            effects.stop_dead_lettering += u64::from(queue.loses_target());
+        }
+        let rank = |it: &QueueEffect| {
+            let is_surprising = it.replaced_policy.is_some() || it.skipped_because.is_some();
+            let stopped = it.stops_dead_lettering.len() + it.lost_targets.len();
+            Reverse((it.discarded, it.at_risk, stopped, it.dead_lettered, is_surprising))
+        };
+        queues.sort_unstable_by(|a, b| {
+            (rank(a), &a.vhost, &a.name).cmp(&(rank(b), &b.vhost, &b.name))
+        });
+        queues.truncate(LISTED_MAX);
+        PolicyEffects { queues, ..effects }
+    }
+
+    /// The limits that confirm exactly this loss.
+    pub fn limits(&self) -> LossLimits {
+        LossLimits {
+            messages: Some(self.discarded + self.at_risk),
+            targets: Some(self.stop_dead_lettering),
+        }
+    }
+
+    /// What needs a confirmation, such as "delete 3 messages".
+    pub fn harms(&self) -> Vec<String> {
+        let plural = |count: u64| if count == 1 { "" } else { "s" };
+        let (messages, queues) = (self.discarded + self.at_risk, self.stop_dead_lettering);
+        let bound = if self.at_risk > 0 { "up to " } else { "" };
+        let harms = [
+            (messages > 0).then(|| format!("delete {bound}{messages} message{}", plural(messages))),
+            (queues > 0)
+                .then(|| format!("stop dead-lettering in {queues} queue{}", plural(queues))),
+        ];
+        harms.into_iter().flatten().collect()
+    }
+}
+
+/// The query parameters with which a request confirms a loss, and no greater one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct LossLimits {
+    /// The most messages that may be deleted.
+    #[serde(rename = "max-lost-messages")]
+    pub messages: Option<u64>,
+    /// The most queues that may lose a dead-letter target.
+    #[serde(rename = "max-lost-targets")]
+    pub targets: Option<u64>,
+}
+
+impl LossLimits {
+    pub fn allow(self, effects: &PolicyEffects) -> bool {
+        let LossLimits { messages, targets } = effects.limits();
+        self.messages.is_none_or(|max| messages <= Some(max))
+            && self.targets.is_none_or(|max| targets <= Some(max))
+    }
+
+    /// The limits as query parameters.
+    pub fn parameters(self) -> impl Iterator<Item = String> {
+        let all = [("max-lost-messages", self.messages), ("max-lost-targets", self.targets)];
+        all.into_iter().filter_map(|(name, max)| Some(format!("{name}={}", max?)))
+    }
+}
+
+/// The response with status 409 to a request that would lose more than its [`LossLimits`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UnconfirmedLossResponse {
+    #[serde(flatten)]
+    pub body: ErrorResponse,
+    pub effects: PolicyEffects,
 }
 
 /// A field that changes. Secrets, and settings that may contain one, have no values.

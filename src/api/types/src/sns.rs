@@ -152,6 +152,9 @@ pub struct SubscribeToTopic {
     /// SNS subscription attributes, such as FilterPolicy.
     #[serde(default)]
     pub attributes: Object,
+    /// Fail if the endpoint is already subscribed, unless its subscriber has lost access.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub create_only: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

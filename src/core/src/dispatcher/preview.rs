@@ -1,32 +1,38 @@
 //! What a change would do to a queue's messages, by the rules that would then apply.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::{DeathReason, Destination, Overflow, QueueId, QueueOptions, Table};
 
 use super::Dispatcher;
 use super::queues::Queue;
-use crate::Ledger;
 use crate::policy::{Effective, durable_queue};
 use crate::topology::Topology;
+use crate::{Ledger, Part};
 
 /// Only a binding that matches every routing key matches this one.
 const UNBOUND_KEY: &str = "\0.\0.\0.\0.\0.\0.\0.\0";
 
+/// The runs of one queue whose sizes are added up, and the most messages in each. They bound the turn.
+const RUNS_MAX: usize = 4_096;
+const RUN_MESSAGES_MAX: u64 = 256;
+
 /// What other policies would do to the messages that are in a queue now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyImpact {
-    /// Messages above its new length limits. For a limit in bytes, this assumes equal sizes.
+    /// Messages that are certain to be above its new length limits.
     pub over_limit: u64,
     /// The queues to which those are dead-lettered, whatever their room; empty if they are deleted.
     pub targets: Vec<Arc<str>>,
-    /// The most messages that follow them to `targets` once they are ready.
+    /// The most further messages that follow them to `targets`.
     pub dead_lettered_later: u64,
-    /// The average size of a ready message's body.
+    /// An upper bound for the body of each message that goes to `targets`.
     pub message_bytes: u64,
     /// The most further messages that are lost: to a TTL, retention, a last-value key or the queue's
-    /// expiry, to the length limits once they are ready, or as dead letters that match no binding.
+    /// expiry, to the length limits, or as dead letters that match no binding.
     pub at_risk: u64,
     /// The reasons for which messages are dead-lettered now, and may be deleted afterwards.
     pub stops_dead_lettering: Vec<DeathReason>,
@@ -59,12 +65,73 @@ fn is_lower(new: Option<u64>, old: Option<u64>) -> bool {
     new.is_some_and(|new| old.is_none_or(|old| new < old))
 }
 
-/// How many of `messages` with `bytes` in all must go to meet the limits.
-fn excess((messages, bytes): (u64, u64), length_max: Option<u64>, bytes_max: Option<u64>) -> u64 {
-    let fitting = bytes_max
-        .filter(|max| bytes > *max)
-        .map(|max| (u128::from(messages) * u128::from(max) / u128::from(bytes)) as u64);
-    messages.saturating_sub(length_max.into_iter().chain(fitting).min().unwrap_or(messages))
+/// The ready messages that must go to meet length limits.
+#[derive(Clone, Copy, Default)]
+struct Excess {
+    certain: u64,
+    /// The most further ones, if their sizes or their order are not known.
+    possible: u64,
+    /// An upper bound for the size of each.
+    message_bytes: u64,
+}
+
+impl Queue {
+    fn excess(&self, ledger: &Ledger, options: &QueueOptions) -> Excess {
+        let (messages, bytes) = self.size();
+        let [too_many, too_large] = [(messages, options.length_max), (bytes, options.bytes_max)]
+            .map(|(used, max)| max.map_or(0, |max| used.saturating_sub(max)));
+        if options.overflow != Overflow::DropHead || too_many + too_large == 0 {
+            return Excess::default();
+        }
+        self.head_of(ledger, too_many, too_large).unwrap_or(Excess {
+            certain: too_many,
+            possible: if too_large > 0 { messages - too_many } else { 0 },
+            message_bytes: bytes,
+        })
+    }
+
+    /// The shortest head that has at least `messages` and `bytes`. `None` if it has too many runs, or
+    /// if the queue may drop its messages in another order than that of their sequences.
+    fn head_of(&self, ledger: &Ledger, messages: u64, bytes: u64) -> Option<Excess> {
+        let ranges = Vec::from_iter(self.ready.ranges().take(RUNS_MAX));
+        if ranges.len() == RUNS_MAX
+            || !ranges.is_sorted_by_key(|(priority, first, _)| (Reverse(*priority), *first))
+            || Internal::of_name(&self.def.name).is_some_and(Internal::is_mqtt)
+        {
+            return None;
+        }
+        let (mut head, mut head_bytes, mut runs_left) = (Excess::default(), 0, RUNS_MAX);
+        for (_, first, len) in ranges {
+            let (mut at, end) = (first, first + len);
+            while at < end {
+                runs_left = runs_left.checked_sub(1)?;
+                let part = self.find(ledger, at, (end - at).min(RUN_MESSAGES_MAX))?;
+                for offset in 0..part.len() as u32 {
+                    let size = match &part {
+                        Part::Here(run) => run.batch.body_bytes(run.record + offset, 1),
+                        Part::Paged(run) => run.page.sizes.get(run.position + offset).into(),
+                    };
+                    head.certain += 1;
+                    head.message_bytes = head.message_bytes.max(size);
+                    head_bytes += size;
+                    if head.certain >= messages && head_bytes >= bytes {
+                        return Some(head);
+                    }
+                }
+                at = part.end();
+            }
+        }
+        None
+    }
+}
+
+/// The most messages that a stream loses to keep `bytes_max`. Only its segments are known without
+/// reading it. `None` if the cut is behind them.
+fn stream_excess(ledger: &Ledger, id: QueueId, bytes_max: u64) -> Option<u64> {
+    let stream = ledger.queue(id)?.stream.as_ref()?;
+    let cut = stream.bytes.saturating_sub(bytes_max);
+    let last = stream.segments.get(stream.segments.partition_point(|it| it.end.bytes < cut))?;
+    Some(last.end.sequence.saturating_sub(stream.first.sequence))
 }
 
 /// The reasons whose dead-letter target is removed or changed, if the new route may not keep messages.
@@ -136,22 +203,23 @@ impl Dispatcher {
         let Some(queue) = self.queues.get(id).filter(|queue| queue.delays.is_none()) else {
             return PolicyImpact::default();
         };
-        let size @ (messages, bytes) = queue.size();
+        let (messages, bytes) = queue.size();
         if queue.stream().is_some() {
             let [old, new] = [old, new].map(|it| it.stream_options(&queue.def, None));
-            let at_risk = match is_lower(new.age_ms_max, old.age_ms_max) {
-                true => messages,
-                false => {
-                    excess(size, None, new.bytes_max.filter(|_| new.bytes_max != old.bytes_max))
+            let at_risk = match new.bytes_max {
+                _ if is_lower(new.age_ms_max, old.age_ms_max) => messages,
+                Some(max) if bytes > max && new.bytes_max != old.bytes_max => {
+                    stream_excess(ledger, id, max).unwrap_or(messages)
                 }
+                _ => 0,
             };
             return PolicyImpact { at_risk, ..PolicyImpact::default() };
         }
         let attributes = queue.attributes().map(|set| &**set);
         let [before, after] = [old, new].map(|it| it.options_with(&queue.def, attributes));
         let QueueOptions { length_max, bytes_max, overflow, .. } = after;
-        let over_limit =
-            if overflow == Overflow::DropHead { excess(size, length_max, bytes_max) } else { 0 };
+        let excess = queue.excess(ledger, &after);
+        let over_limit = excess.certain;
         let [old_key, new_key] = [old, new].map(|it| it.definition()?.last_value_key.as_ref());
         let expires = is_lower(after.message_ttl_ms, before.message_ttl_ms) && {
             let age = self.ready_age(ledger, id);
@@ -163,7 +231,6 @@ impl Dispatcher {
             is_lower(after.expires_ms, before.expires_ms) && queue.consumers.is_empty();
         let rest = messages - over_limit;
         let at_risk = match new_key {
-            _ if expires || is_deleted => rest,
             Some(_) if new_key != old_key => rest.saturating_sub(1),
             _ => 0,
         };
@@ -175,8 +242,10 @@ impl Dispatcher {
         let later = match bytes_max {
             _ if !has_lower_limit => 0,
             Some(_) => hidden,
-            None => excess((rest + hidden, 0), length_max, None),
+            None => length_max.map_or(0, |max| (rest + hidden).saturating_sub(max)),
         };
+        let message_bytes = if later > 0 { u64::MAX } else { excess.message_bytes };
+        let later = (later + excess.possible).min(rest + hidden - at_risk);
         let route = self.dead_letter_route(rerouted.unwrap_or(self.topology()), queue, &after);
         let stops_dead_lettering = match &route {
             (targets, true) if !targets.is_empty() => Vec::new(),
@@ -187,11 +256,10 @@ impl Dispatcher {
             }
         };
         // Only consumers decide about rejections. The other reasons can affect every message.
-        let (at_risk, later) =
-            match stops_dead_lettering.iter().any(|reason| *reason != DeathReason::Rejected) {
-                true => (rest + hidden, 0),
-                false => (at_risk, later),
-            };
+        let affects_all = expires
+            || is_deleted
+            || stops_dead_lettering.iter().any(|reason| *reason != DeathReason::Rejected);
+        let (at_risk, later) = if affects_all { (rest + hidden, 0) } else { (at_risk, later) };
         let impact = PolicyImpact { stops_dead_lettering, ..PolicyImpact::default() };
         let named = queue.dead_letter_template_in(new, DeathReason::MaxLength);
         let (mut targets, is_certain) = route;
@@ -204,7 +272,6 @@ impl Dispatcher {
         if targets.is_empty() {
             return PolicyImpact { over_limit, at_risk: at_risk + later, ..impact };
         }
-        let message_bytes = bytes.div_ceil(messages.max(1));
         PolicyImpact {
             over_limit,
             targets,

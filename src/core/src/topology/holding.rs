@@ -4,7 +4,7 @@ use isthmus_model::{Record, RecordFlags, Schedule, Table};
 
 /// The prefix of holding queues. The name of the exchange follows, or nothing for the holding queue of
 /// the virtual host. Clients do not see these queues.
-pub(crate) const HOLDING_PREFIX: &str = "amq.delayed.";
+pub const HOLDING_PREFIX: &str = "amq.delayed.";
 
 /// The header with the delay in milliseconds.
 const DELAY: &str = "x-delay";

@@ -60,7 +60,8 @@ pub(crate) use values::write_value;
 use vhost::{Declarer, VirtualHost};
 pub(crate) use virtual_topics::TopicScope;
 
-pub(crate) use holding::{HOLDING_PREFIX, NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
+pub use holding::HOLDING_PREFIX;
+pub(crate) use holding::{NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
 pub(crate) use vhost::check_client_queue_name;
 
 use crate::dedup::DedupOptions;

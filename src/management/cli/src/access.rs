@@ -9,6 +9,7 @@ use isthmus_api::users::{Permission, SetPermission};
 use super::table::table;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::conditions::{IF_EXISTS, with_query};
 
 #[derive(Debug, Args)]
 pub struct PermissionsArgs {
@@ -150,7 +151,8 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
                 subscribe: before.subscribe,
                 topic_exchange: before.topic_exchange,
             };
-            set_permission(broker, &permission(vhost, user), body, filters)?;
+            let path = with_query(&permission(vhost, user), [IF_EXISTS]);
+            set_permission(broker, &path, body, filters)?;
             say(&format!("permissions of {user} in {vhost} updated"));
         }
         Some(PermissionsCommand::Delete { user }) => {

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use hyper::Request;
 use isthmus_api::common::ErrorResponse;
 use isthmus_api::field;
+use isthmus_api::previews::UnconfirmedLossResponse;
 use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
 use isthmus_text::{Encoding, UTF_8};
 use serde::de::DeserializeOwned;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use crate::LocalCredential;
@@ -83,6 +84,9 @@ pub enum ApiError {
         /// What does not match.
         error: serde_json::Error,
     },
+    /// The change would lose more than the request has confirmed.
+    #[error("{}", crate::table::printable(&.0.body.reason))]
+    UnconfirmedLoss(Box<UnconfirmedLossResponse>),
     /// The broker refuses.
     #[error("{}{reason}", preface(.what, *.status))]
     Refused {
@@ -363,6 +367,9 @@ impl ApiClient {
 
 /// The error in a response. One from a proxy or from RabbitMQ may lack either field.
 pub fn refused(what: &'static str, status: u16, response: &Value) -> ApiError {
+    if let Ok(loss) = UnconfirmedLossResponse::deserialize(response) {
+        return ApiError::UnconfirmedLoss(Box::new(loss));
+    }
     let fields = [field!(ErrorResponse, reason), field!(ErrorResponse, error)];
     let reason = fields.into_iter().find_map(|field| response[field].as_str());
     let reason = reason.map_or_else(

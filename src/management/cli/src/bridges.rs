@@ -39,7 +39,7 @@ enum BridgesCommand {
     List,
     /// Show a bridge's status and statistics
     Show(Named),
-    /// Create or replace a bridge. It runs with your permissions
+    /// Create a bridge. It runs with your permissions
     Create(Definition),
     /// Replace the definition of an existing bridge
     Update(Definition),
@@ -91,10 +91,7 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
         BridgesCommand::Create(given) | BridgesCommand::Update(given) => {
             let Definition { name, definition } = given;
             let is_update = matches!(args.command, Some(BridgesCommand::Update(_)));
-            if is_update {
-                broker.require(&path(name))?;
-            }
-            broker.put(&parameter(name), &body(definition)?)
+            broker.store(is_update, &parameter(name), &body(definition)?, "bridges")
         }
         BridgesCommand::Test { name, definition } => {
             let body = TestBridge { value: definition.as_deref().map(read).transpose()? };

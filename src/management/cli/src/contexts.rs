@@ -247,7 +247,13 @@ pub(super) fn run(args: &ContextsArgs) -> Result<(), ManageError> {
         }
         ContextsCommand::Create(change @ Change { name, .. }) => {
             edit(|all| {
-                all.contexts.insert(name.clone(), change.apply(Context::default())?);
+                let new = change.apply(Context::default())?;
+                if all.contexts.get(name).is_some_and(|old| json!(old) != json!(new)) {
+                    return Err(ManageError::Usage(format!(
+                        "context '{name}' already exists; change it with `isthmus contexts update`"
+                    )));
+                }
+                all.contexts.insert(name.clone(), new);
                 Ok(())
             })?;
             format!("context {name} saved")

@@ -108,13 +108,15 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
             }
             let preview = preview(broker, vhost, content.clone());
             let is_incomplete = preview.as_ref().is_ok_and(|it| is_incomplete(it));
-            if !review.decide(broker, preview, summarize)? {
+            let Some(seen) = review.decide(broker, preview, summarize)? else {
                 return match *strict && is_incomplete {
                     true => refuse("not all definitions would be imported"),
                     false => Ok(()),
                 };
-            }
-            let left_out = import(broker, vhost, content)?;
+            };
+            let path = list_path("/api/definitions", vhost);
+            let left_out = review
+                .send(broker, &path, seen, |path| import_at(broker, path, content.clone()))?;
             if !broker.json {
                 say(&match left_out {
                     0 => "all definitions are imported".to_owned(),
@@ -226,9 +228,12 @@ pub(super) fn import(
     vhost: Option<&str>,
     content: Vec<u8>,
 ) -> Result<usize, ManageError> {
-    let path = list_path("/api/definitions", vhost);
-    let response = broker.api.send("import", "POST", &path, Some(content))?;
-    let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
+    import_at(broker, &list_path("/api/definitions", vhost), content)
+}
+
+fn import_at(broker: &Broker, path: &str, content: Vec<u8>) -> Result<usize, ManageError> {
+    let response = broker.api.send("import", "POST", path, Some(content))?;
+    let response = Reply::<Option<ImportReport>>::decode(path, response)?;
     let listed = response.iter().flat_map(|report| &report.left_out);
     let (paused, left_out): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     if broker.json {

@@ -143,7 +143,7 @@ pub enum SchemasCommand {
         /// DATABASE.TABLE
         name: String,
     },
-    /// Create or replace a table schema
+    /// Create a table schema
     Create(Schema),
     /// Replace an existing table schema
     Update(Schema),
@@ -244,14 +244,14 @@ pub(super) fn streams(
         }
         StreamsCommand::PurgeErrors { name, confirm } => {
             // If the status cannot be read, the next request reports why.
-            let records = match broker.get::<DeliveryStreamStatus>(&path(name, "")) {
-                Ok(status) => counted(status.reading.error_queue.records, "error record"),
-                Err(_) => "all error records".to_owned(),
-            };
+            let status = broker.get::<DeliveryStreamStatus>(&path(name, "")).ok();
+            let count = status.map(|status| status.reading.error_queue.records);
+            let records = count
+                .map_or_else(|| "all error records".to_owned(), |it| counted(it, "error record"));
             let action =
                 format!("The error queue may have the only copy. Delete {records} of '{name}'");
             confirm.ask(broker, &action)?;
-            broker.delete(&path(name, "/errors"))?;
+            confirm.delete(broker, &path(name, "/errors"), count)?;
             format!("error queue of {name} purged")
         }
         StreamsCommand::Publish { name, data } => {
@@ -406,10 +406,9 @@ pub(super) fn schemas(
         }
         SchemasCommand::Create(Schema { name, file })
         | SchemasCommand::Update(Schema { name, file }) => {
-            if matches!(args.command, Some(SchemasCommand::Update(_))) {
-                broker.require(&args.path(SCHEMAS, name))?;
-            }
-            broker.put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
+            let is_update = matches!(args.command, Some(SchemasCommand::Update(_)));
+            let path = args.path(SCHEMAS, name);
+            broker.store(is_update, &path, &json_file::read(file)?, "table-schemas")?;
             say(&format!("table schema {name} stored"));
         }
         SchemasCommand::Delete { name } => {

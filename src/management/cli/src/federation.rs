@@ -50,7 +50,7 @@ enum FederationCommand {
         /// The upstream
         name: String,
     },
-    /// Create or replace an upstream. Its links run with your permissions
+    /// Create an upstream. Its links run with your permissions
     Create(Definition),
     /// Replace the definition of an existing upstream
     Update(Definition),
@@ -103,10 +103,7 @@ pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), M
         FederationCommand::Create(given) | FederationCommand::Update(given) => {
             let Definition { name, definition } = given;
             let is_update = matches!(args.command, Some(FederationCommand::Update(_)));
-            if is_update {
-                broker.require(&parameter(name))?;
-            }
-            broker.put(&parameter(name), &body(definition)?)
+            broker.store(is_update, &parameter(name), &body(definition)?, "federation")
         }
         FederationCommand::Delete { name, confirm } => {
             confirm

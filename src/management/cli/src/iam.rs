@@ -65,7 +65,7 @@ enum RolesCommand {
     },
     /// Show a role with its policies and tags
     Show(Role),
-    /// Create or replace a role. It keeps its policies and tags
+    /// Create a role
     Create(NewRole),
     /// Update a role. Omitted options are kept
     Update {
@@ -279,7 +279,7 @@ fn update_user(
     let IamUser { policies, vhost, tags, .. } = broker.get(&user.path())?.body;
     let mut body = PutIamUser { policies, vhost, tags };
     change(&mut body);
-    broker.put(&user.path(), &body)?;
+    broker.update(&user.path(), &body)?;
     say("tags set");
     Ok(())
 }
@@ -302,7 +302,7 @@ fn create_role(broker: &Broker, new: &NewRole) -> Result<(), ManageError> {
         max_session_duration: Some(*max_session_duration),
         tags,
     };
-    broker.put(&role.path(), &body)?;
+    broker.create(&role.path(), &body, "iam roles")?;
     say(&format!("role {} set", role.name));
     Ok(())
 }
@@ -316,7 +316,7 @@ fn update_role(
         broker.get(&role.path())?.body;
     let mut body = PutIamRole { trust_policy, policies, user, max_session_duration, tags };
     change(&mut body);
-    broker.put(&role.path(), &body)
+    broker.update(&role.path(), &body)
 }
 
 fn delete_role(broker: &Broker, role: &Role) -> Result<(), ManageError> {

@@ -11,6 +11,7 @@ mod backup_schedule;
 mod bridges;
 mod clock;
 pub mod cluster;
+mod conditions;
 mod confirm;
 mod contexts;
 mod data_streams;

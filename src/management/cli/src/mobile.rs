@@ -176,9 +176,6 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
         Some(PushCommand::Create(given) | PushCommand::Update(given)) => {
             let Settings { of, credential_file, principal_file, region, with } = given;
             let is_update = matches!(args.command, Some(PushCommand::Update(_)));
-            if is_update {
-                broker.require(&one(of))?;
-            }
             let mut attributes = with.texts();
             for (name, file) in
                 [("PlatformCredential", credential_file), ("PlatformPrincipal", principal_file)]
@@ -187,7 +184,8 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                     attributes.insert(name.to_owned(), read(file)?.into());
                 }
             }
-            broker.put(&one(of), &PutPlatformApplication { region: region.clone(), attributes })?;
+            let body = PutPlatformApplication { region: region.clone(), attributes };
+            broker.store(is_update, &one(of), &body, "push")?;
             say(&format!(
                 "platform application {} {}",
                 of.name,

@@ -5,6 +5,7 @@ use isthmus_api::policies::{Policy, PolicyPreview, PutPolicy};
 use isthmus_api::previews::PolicyEffects;
 
 use crate::api_client::segment;
+use crate::conditions::{IF_ABSENT, IF_EXISTS, with_query};
 use crate::confirm::counted;
 use crate::objects::{arguments, list_path};
 use crate::previews::{Review, Summary};
@@ -58,7 +59,7 @@ enum PoliciesCommand {
         /// The policy name
         name: String,
     },
-    /// Create or replace a policy
+    /// Create a policy
     Create {
         /// The policy name
         name: String,
@@ -131,8 +132,9 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
                 apply_to: apply_to.name(),
                 priority: i64::from(*priority),
             };
-            if review_put(broker, &path(name), &body, review)? {
-                broker.put(&path(name), &body)?;
+            let is_repeated = broker.has_same(&path(name), &body, "policies")?;
+            let condition = if is_repeated { IF_EXISTS } else { IF_ABSENT };
+            if put(broker, (&path(name), condition), &body, review)? {
                 say(&format!("policy {name} set"));
             }
         }
@@ -160,16 +162,15 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
                 apply_to: apply_to.and_then(AppliesTo::name).or(Some(policy.apply_to)),
                 priority: priority.map_or(policy.priority, i64::from),
             };
-            if review_put(broker, &path(name), &body, review)? {
-                broker.put(&path(name), &body)?;
+            if put(broker, (&path(name), IF_EXISTS), &body, review)? {
                 say(&format!("policy {name} updated"));
             }
         }
         Some(PoliciesCommand::Delete { name, review }) => {
             broker.require(&path(name))?;
             let preview = broker.get::<PolicyEffects>(&format!("{}/deletion-preview", path(name)));
-            if review.decide(broker, preview, Summary::of)? {
-                broker.delete(&path(name))?;
+            if let Some(seen) = review.decide(broker, preview, Summary::of)? {
+                review.send(broker, &path(name), seen, |path| broker.delete(path))?;
                 say(&format!("policy {name} deleted"));
             }
         }
@@ -177,15 +178,15 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
     Ok(())
 }
 
-/// Whether the policy is to be stored.
-fn review_put(
+/// Previews a policy, and stores it under `condition`. Returns false for a dry run.
+fn put(
     broker: &Broker,
-    path: &str,
+    (path, condition): (&str, &str),
     policy: &PutPolicy,
     review: &Review,
 ) -> Result<bool, ManageError> {
     let preview = broker.post_for::<PolicyPreview>(&format!("{path}/preview"), policy);
-    review.decide(broker, preview, |PolicyPreview { queues, exchanges, effects }| {
+    let decided = review.decide(broker, preview, |PolicyPreview { queues, exchanges, effects }| {
         let mut summary = effects.as_ref().map(Summary::of).unwrap_or_default();
         let overridden = queues.items.iter().chain(&exchanges.items).filter_map(|it| {
             Some(format!("'{}' keeps policy '{}'", it.name, it.overridden_by.as_ref()?))
@@ -197,5 +198,8 @@ fn review_put(
             summary.lines.push(format!("the policy would apply to {queues} and {exchanges}"));
         }
         summary
-    })
+    });
+    let Some(seen) = decided? else { return Ok(false) };
+    review.send(broker, &with_query(path, [condition]), seen, |path| broker.put(path, policy))?;
+    Ok(true)
 }

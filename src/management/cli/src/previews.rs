@@ -1,7 +1,7 @@
 //! Shows what a change would do, and asks before one that removes messages or protection.
 
 use clap::Args;
-use isthmus_api::previews::{PolicyEffects, QueueEffect, ValueChange};
+use isthmus_api::previews::{LossLimits, PolicyEffects, QueueEffect, ValueChange};
 
 use crate::api_client::{ApiError, Reply};
 use crate::confirm::{Confirm, counted};
@@ -16,6 +16,9 @@ pub(crate) struct Review {
     /// Show what would happen, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Fail if the change could delete more messages, such as more than a dry run has shown
+    #[arg(long, value_name = "NUMBER")]
+    max_lost_messages: Option<u64>,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -28,6 +31,8 @@ pub(crate) struct Summary {
     pub(crate) lines: Vec<String>,
     /// What needs a confirmation, such as "delete 3 messages".
     pub(crate) harms: Vec<String>,
+    /// The loss that `harms` describes.
+    loss: LossLimits,
 }
 
 fn describe(queue: &QueueEffect) -> String {
@@ -43,6 +48,12 @@ fn describe(queue: &QueueEffect) -> String {
         let reasons = queue.stops_dead_lettering.join(", ");
         parts.push(format!("may delete messages instead of dead-lettering them ({reasons})"));
     }
+    if !queue.lost_targets.is_empty() {
+        parts.push(format!(
+            "its dead letters no longer reach '{}'",
+            queue.lost_targets.join("', '")
+        ));
+    }
     for (count, before, after) in [
         (queue.discarded, "", "would be deleted"),
         (queue.dead_lettered, "", "would be dead-lettered"),
@@ -57,13 +68,15 @@ impl Summary {
     pub(crate) fn of(effects: &PolicyEffects) -> Summary {
         let is_surprising = |it: &&QueueEffect| {
             it.discarded + it.dead_lettered + it.at_risk > 0
-                || !it.stops_dead_lettering.is_empty()
+                || it.loses_target()
                 || it.replaced_policy.is_some()
                 || it.skipped_because.is_some()
         };
         let mut surprising = effects.queues.iter().filter(is_surprising);
         let mut summary = Summary {
             lines: surprising.by_ref().take(BRIEF_MAX).map(describe).collect(),
+            harms: effects.harms(),
+            loss: effects.limits(),
             ..Summary::default()
         };
         summary.details.extend(surprising.map(describe));
@@ -76,47 +89,49 @@ impl Summary {
                 effects.skipped
             ));
         }
-        match (effects.discarded, effects.at_risk) {
-            (0, 0) => {}
-            (count, 0) => summary.harms.push(format!("delete {}", counted(count, "message"))),
-            (count, more) => {
-                summary.harms.push(format!("delete up to {}", counted(count + more, "message")));
-            }
-        }
-        if effects.stop_dead_lettering > 0 {
-            let queues = counted(effects.stop_dead_lettering, "queue");
-            summary.harms.push(format!("stop dead-lettering in {queues}"));
-        }
         summary
     }
 }
 
 impl Review {
-    /// Prints a preview. Returns whether the change is to be made.
+    /// Prints a preview. Returns the loss that it has shown, or `None` if the change is not to be made.
     pub(crate) fn decide<T>(
         &self,
         broker: &Broker,
         preview: Result<Reply<T>, ManageError>,
         summarize: impl FnOnce(&T) -> Summary,
-    ) -> Result<bool, ManageError> {
+    ) -> Result<Option<LossLimits>, ManageError> {
         let preview = match preview {
             Err(error) if self.dry_run => return Err(error),
             // The change itself reports a missing vhost.
-            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => return Ok(true),
+            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
+                return Ok(Some(LossLimits::default()));
+            }
             other => other?,
         };
-        let Summary { mut details, mut lines, harms } = summarize(&preview);
+        let Summary { mut details, mut lines, harms, loss } = summarize(&preview);
         if self.dry_run {
             details.append(&mut lines);
             details.push("nothing was changed".to_owned());
             broker
                 .show(&preview, &Vec::from_iter(details.iter().map(|it| printable(it))).join("\n"));
-            return Ok(false);
+            return Ok(None);
         }
         lines.iter().for_each(|line| complain(&printable(line)));
         if !harms.is_empty() {
             self.confirm.ask(broker, &format!("Apply the change and {}", harms.join(" and ")))?;
         }
-        Ok(true)
+        Ok(Some(loss))
+    }
+
+    /// Makes the change at `path`, with no greater loss than the one that was confirmed.
+    pub(crate) fn send<T>(
+        &self,
+        broker: &Broker,
+        path: &str,
+        seen: LossLimits,
+        send: impl Fn(&str) -> Result<T, ManageError>,
+    ) -> Result<T, ManageError> {
+        self.confirm.send(broker, path, (seen, self.max_lost_messages), send)
     }
 }

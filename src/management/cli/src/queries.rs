@@ -18,6 +18,7 @@ use super::table::{cell, printable, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::complain;
+use crate::conditions::{IF_ABSENT, IF_EXISTS, with_query};
 use crate::confirm::Confirm;
 
 /// How often a preview is asked for new rows.
@@ -200,7 +201,8 @@ fn put(broker: &Broker, path: &str, args: &Definition, replace: bool) -> Result<
         );
         return Err(ManageError::Usage(why));
     }
-    let reply = broker.put_for::<Option<QueryWarning>>(path, &body)?;
+    let path = with_query(path, [if exists { IF_EXISTS } else { IF_ABSENT }]);
+    let reply = broker.put_for::<Option<QueryWarning>>(&path, &body)?;
     say(&format!("query {} {}", args.name, if exists { "replaced" } else { "created" }));
     if let Some(QueryWarning { warning }) = &reply.body {
         complain(&printable(warning));

@@ -160,6 +160,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             if let Some(scope) = deduplication_scope {
                 attributes.insert("DeduplicationScope".to_owned(), scope.as_str().into());
             }
+            settings::keep_retention(broker, &path(name), &attributes)?;
             let tags = tags.into_iter().map(|(key, value)| (key, value.into())).collect();
             let body = DeclareQueue { attributes, tags, ..DeclareQueue::durable(arguments) };
             broker.put(&path(name), &body)?;
@@ -202,8 +203,13 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             }
         }
         QueuesCommand::Delete { name, if_empty, if_unused, permanent, confirm } => {
+            let mut count = None;
             let contents = match broker.get::<QueueDetails>(&path(name)) {
-                Ok(details) => contents(&details),
+                Ok(details) => {
+                    let parked = details.parked.as_ref().map_or(0, |it| it.messages);
+                    count = Some(details.queue.lengths.messages + parked).filter(|_| !if_empty);
+                    contents(&details)
+                }
                 Err(
                     error @ ManageError::Api(
                         ApiError::Request { .. } | ApiError::Refused { status: 401 | 404, .. },
@@ -217,7 +223,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
                 confirm.ask(broker, &format!("{} queue '{name}'{contents}", undo.verb()))?;
             }
             let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}&{}", undo.query());
-            broker.delete(&(path(name) + &conditions))?;
+            confirm.delete(broker, &(path(name) + &conditions), count)?;
             say(&format!("queue {name} deleted{contents}"));
             if !contents.is_empty() {
                 undo.report(name, args.vhost.as_deref());

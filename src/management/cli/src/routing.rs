@@ -7,6 +7,7 @@ use super::objects::{arguments, headers, list_path};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::confirm::Confirm;
 
 #[derive(Debug, Args)]
 pub struct ExchangesArgs {
@@ -52,6 +53,8 @@ enum ExchangesCommand {
         /// Only if it has no bindings
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -73,7 +76,12 @@ enum BindingsCommand {
     /// Bind a queue, or another exchange, to an exchange
     Create(BindingArgs),
     /// Delete a binding; its routing key and arguments must match
-    Delete(BindingArgs),
+    Delete {
+        #[command(flatten)]
+        binding: BindingArgs,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -123,8 +131,8 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
             broker.put(&path(name), &body)?;
             say(&format!("exchange {name} declared"));
         }
-        Some(ExchangesCommand::Delete { name, if_unused }) => {
-            broker.delete(&format!("{}?if-unused={if_unused}", path(name)))?;
+        Some(ExchangesCommand::Delete { name, if_unused, confirm }) => {
+            confirm.delete(broker, &format!("{}?if-unused={if_unused}", path(name)), None)?;
             say(&format!("exchange {name} deleted"));
         }
     }
@@ -153,10 +161,10 @@ pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), Manag
             broker.post(&binding.path(vhost), &body)?;
             say(&format!("{} bound to {}", binding.destination, binding.source));
         }
-        Some(BindingsCommand::Delete(binding)) => {
+        Some(BindingsCommand::Delete { binding, confirm }) => {
             let path = binding.path(vhost);
             let key = binding.properties_key(&broker.get::<Vec<Binding>>(&path)?)?;
-            broker.delete(&format!("{path}/{}", segment(&key)))?;
+            confirm.delete(broker, &format!("{path}/{}", segment(&key)), None)?;
             say(&format!("the binding of {} to {} deleted", binding.destination, binding.source));
         }
     }

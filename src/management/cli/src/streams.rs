@@ -166,9 +166,14 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
         }
         StreamsCommand::Delete { name, is_super: false, confirm } => {
             // A queue of this name must stay.
-            let messages = counted(broker.get::<Stream>(&path(name))?.messages, "message");
+            let count = broker.get::<Stream>(&path(name))?.messages;
+            let messages = counted(count, "message");
             confirm.ask(broker, &format!("Delete stream '{name}' with {messages}"))?;
-            broker.delete(&format!("/api/queues/{vhost}/{}", segment(name)))?;
+            confirm.delete(
+                broker,
+                &format!("/api/queues/{vhost}/{}", segment(name)),
+                Some(count),
+            )?;
             say(&format!("stream {name} deleted"));
         }
         StreamsCommand::Delete { name, is_super: true, confirm } => {

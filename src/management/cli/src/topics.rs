@@ -13,7 +13,10 @@ use serde_json::{Map, Value, json};
 use super::table::{cell, render, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::conditions::exists;
 use crate::confirm::Confirm;
+
+const FILTER: &str = "FilterPolicy";
 
 #[derive(Debug, Args)]
 pub struct TopicsArgs {
@@ -217,7 +220,12 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 tags: set.chain(untagged.iter().map(|key| (key.clone(), None))).collect(),
                 create_only: false,
             };
-            broker.put(&topic(of), &body)?;
+            if is_update {
+                broker.update(&topic(of), &body)?;
+            } else {
+                keep_archive(broker, &topic(of), &body)?;
+                broker.put(&topic(of), &body)?;
+            }
             say(&format!("topic {} {}", of.topic, if is_update { "updated" } else { "declared" }));
         }
         Some(TopicsCommand::Show(of)) => {
@@ -245,10 +253,16 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 protocol: protocol.clone(),
                 endpoint: endpoint.clone(),
                 attributes: with.texts(),
+                create_only: false,
             };
             let path = format!("{}/subscriptions", topic(of));
             let created = broker.post_for::<TopicSubscription>(&path, &body)?;
             broker.show(&created, &cell(&created.id));
+            if created.attributes.contains_key(FILTER) && !body.attributes.contains_key(FILTER) {
+                crate::complain(
+                    &"warning: the subscription already exists, and keeps its filter policy",
+                );
+            }
             // SNS accepts a queue that does not exist, so a typo would go unnoticed.
             if protocol == "sqs" && !endpoint.contains(':') {
                 let queues = in_vhost.replacen("/topics/", "/queues/", 1);
@@ -339,4 +353,17 @@ fn subscriptions(
     let all = broker.get::<Vec<TopicSubscription>>(&path)?;
     broker.show(&all, &render(&columns[first..], &Vec::from_iter(all.iter().map(row))));
     Ok(())
+}
+
+/// Fails if `create` would change the archive of an existing topic, which can delete messages.
+fn keep_archive(broker: &Broker, path: &str, body: &PutTopic) -> Result<(), ManageError> {
+    let Some(given) = body.attributes.get("ArchivePolicy") else { return Ok(()) };
+    let parsed = |text: Option<&str>| serde_json::from_str::<serde_json::Value>(text?).ok();
+    let (_, topic) = broker.api.answer("GET", &format!("{path}?subscriptions=false"), None)?;
+    match parsed(topic["attributes"]["ArchivePolicy"].as_str()) {
+        Some(stored) if parsed(given.as_str()).as_ref() != Some(&stored) => {
+            Err(exists(path, "topics"))
+        }
+        _ => Ok(()),
+    }
 }

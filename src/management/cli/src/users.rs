@@ -2,6 +2,7 @@
 
 mod generate;
 
+use std::collections::HashSet;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
@@ -14,7 +15,8 @@ use super::table::{printable, properties, table};
 use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::{ApiError, password_from_file, password_from_terminal, segment};
-use crate::confirm::agrees;
+use crate::conditions::exists;
+use crate::confirm::{agrees, counted};
 
 /// How many of a user's objects a warning lists.
 const OWNED_LISTED_MAX: usize = 20;
@@ -54,7 +56,7 @@ enum UsersCommand {
         /// The user name
         name: String,
     },
-    /// Create users, or update existing ones. The password is read from ISTHMUS_NEW_PASSWORD or
+    /// Create users; existing ones are not changed. The password is read from ISTHMUS_NEW_PASSWORD or
     /// --new-password-file, prompted for, or generated
     Create(CreateArgs),
     /// Update a user's password or tags, and keep the rest
@@ -95,8 +97,7 @@ struct CreateArgs {
     /// A file with additional names, one per line
     #[arg(long = "names", value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Tags like administrator or monitoring, separated by commas. If omitted, existing users keep
-    /// their tags
+    /// Tags like administrator or monitoring, separated by commas
     #[arg(long, value_name = "TAGS")]
     tags: Option<String>,
     /// Create the users without a password, for certificate logins and anonymous clients
@@ -115,13 +116,11 @@ struct CreateArgs {
     /// Hand over the sessions, subscriptions, bridges and queries of deleted users with these names
     #[arg(long)]
     adopt: bool,
-    #[command(flatten)]
-    confirmation: Confirmation,
 }
 
 impl CreateArgs {
     fn path(&self, name: &str) -> String {
-        path(name) + if self.adopt { "?adopt=true" } else { "" }
+        path(name) + "?if_absent=true" + if self.adopt { "&adopt=true" } else { "" }
     }
 }
 
@@ -160,8 +159,8 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
         }) => {
             let tags = tags.as_ref().map(|tags| new_tags(broker, name, tags, confirmation));
             if *generate_password {
-                let tags = tags.unwrap_or_else(|| Ok(existing(broker, name)?.tags))?;
-                return generate::update(broker, name, &tags);
+                existing(broker, name)?;
+                return generate::update(broker, name, tags.transpose()?.as_deref());
             }
             match (*new_password || new_password_file.is_some(), tags.transpose()?) {
                 (true, tags) => set_password(broker, name, new_password_file.as_ref(), tags)?,
@@ -211,7 +210,7 @@ fn set_password(
     if password.is_empty() {
         return Err(ManageError::Usage("the new password is empty".to_owned()));
     }
-    broker.put(&path(name), &PutUser { password: Some(password), tags, ..PutUser::default() })
+    broker.update(&path(name), &PutUser { password: Some(password), tags, ..PutUser::default() })
 }
 
 fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
@@ -224,8 +223,9 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     if names.is_empty() {
         return Err(ManageError::Usage("specify at least one user".to_owned()));
     }
+    let skipped = remove_existing(broker, &mut names)?;
     if args.generate_password {
-        return generate::create(broker, args, names);
+        return generate::create(broker, args, &names, skipped);
     }
     let mut body = PutUser::default();
     if args.certificate {
@@ -234,18 +234,12 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
         let file = args.new_password_file.as_ref();
         body.password = Some(new_password(file, ", or use --certificate or --generate-password")?);
     }
-    let before = names.iter().map(|name| find(broker, name)).collect::<Result<Vec<_>, _>>()?;
-    let tags = args.tags.as_deref().map(parse_tags);
-    let has_no_password = body.password.as_ref().is_none_or(String::is_empty);
-    if has_no_password || tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
-        args.confirmation.before_removing(broker, before.iter().flatten())?;
-    }
-    body.tags = tags;
+    body.tags = args.tags.as_deref().map(parse_tags);
     for name in &names {
         broker.put(&args.path(name), &body)?;
         grant_full_access(broker, args, name)?;
     }
-    say(&summary(&names, before.iter().flatten().count()));
+    say(&summary(&names, skipped));
     Ok(())
 }
 
@@ -254,12 +248,34 @@ fn grant_full_access(broker: &Broker, args: &CreateArgs, name: &str) -> Result<(
     broker.put(&permission(vhost, name), &SetPermission::all())
 }
 
-fn summary(names: &[String], updated: usize) -> String {
-    match (names, updated) {
-        ([name], 0) => format!("user {name} added"),
-        ([name], _) => format!("user {name} updated"),
-        (names, 0) => format!("{} users added", names.len()),
-        (names, updated) => format!("{} users added, {updated} updated", names.len() - updated),
+/// Leaves each new name once, and returns the number of existing users. Fails if all exist.
+fn remove_existing(broker: &Broker, names: &mut Vec<String>) -> Result<usize, ManageError> {
+    let mut seen = HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    let users = match &names[..] {
+        [name] => Vec::from_iter(find(broker, name)?),
+        _ => broker.get::<Vec<User>>("/api/users")?.body,
+    };
+    let taken = HashSet::<String>::from_iter(users.into_iter().map(|user| user.name));
+    let skipped = Vec::from_iter(names.extract_if(.., |name| taken.contains(name)));
+    match &skipped[..] {
+        _ if !names.is_empty() => Ok(skipped.len()),
+        [name] => Err(exists(&path(name), "users")),
+        all => Err(ManageError::Usage(format!(
+            "all {} users already exist; change them with `isthmus users update`",
+            all.len()
+        ))),
+    }
+}
+
+fn summary(added: &[String], skipped: usize) -> String {
+    let added = match added {
+        [name] => format!("user {name} added"),
+        names => format!("{} users added", names.len()),
+    };
+    match skipped {
+        0 => added,
+        _ => format!("{added}; {} not changed", counted(skipped as u64, "existing user")),
     }
 }
 

@@ -117,14 +117,14 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
                 default_queue_type: default_queue_type.clone(),
                 protected_from_deletion: None,
             };
-            put(broker, name, &body)?;
+            if is_update { broker.update(&path(name), &body) } else { put(broker, name, &body) }?;
             say(&format!("virtual host {name} {}", if is_update { "updated" } else { "declared" }));
         }
         Some(VhostsCommand::Delete { name, confirm }) => {
-            let messages = counted(broker.get::<Vhost>(&path(name))?.messages, "message");
+            let count = broker.get::<Vhost>(&path(name))?.messages;
+            let messages = counted(count, "message");
             confirm.ask(broker, &format!("Delete virtual host '{name}' with {messages}"))?;
-
-            broker.delete(&path(name))?;
+            confirm.delete(broker, &path(name), Some(count))?;
             say(&format!("virtual host {name} deleted"));
         }
         Some(VhostsCommand::Protect { name }) => {

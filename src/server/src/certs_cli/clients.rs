@@ -189,6 +189,7 @@ fn make(authority: &Authority, names: &[String], days: i64) -> Result<(), CertsE
     for name in names {
         let mut params = CertificateParams::default();
         subject(&mut params, name, days);
+        super::renewal::keep_names(&files(authority, name).0, &mut params)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let serial = serial_number()?;
         params.serial_number = Some(SerialNumber::from_slice(&serial));

@@ -8,6 +8,7 @@ mod authority;
 mod clients;
 mod dev;
 mod nodes;
+mod renewal;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -87,6 +88,9 @@ pub(crate) enum CertsError {
     /// A node's name is not valid in a certificate.
     #[error("{0:?} is not a host name or an IP address; leave out the node number and the port")]
     Host(String),
+    /// A name that is to be removed is not an alias.
+    #[error("--remove-alias {0}: none of these certificates has this alias")]
+    NoAlias(String),
     /// A client has a certificate.
     #[error("{0} already has a certificate; create a new one with `isthmus certs renew`")]
     Issued(String),

@@ -126,6 +126,8 @@ export function session() {
   afterEach(() => {
     // A refresh may ask for an object between its deletion and the next page.
     const unexpected = messages.splice(0).filter((text) => !(hasDeleted && text.includes('status of 404')))
+      // The broker asks for a confirmation with 409.
+      .filter((text) => !text.includes('status of 409'))
     hasDeleted = false
     assert.deepEqual(unexpected, [])
   })

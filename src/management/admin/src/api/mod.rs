@@ -11,6 +11,7 @@ pub(crate) mod body;
 mod browsing;
 pub(crate) mod caller;
 pub(crate) mod columns;
+mod conditions;
 mod error;
 pub(crate) mod fields;
 pub(crate) mod findings;

@@ -14,7 +14,7 @@ use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
 use super::signature::Signature;
-use super::{Api, ApiError, columns, findings, openapi, search};
+use super::{Api, ApiError, columns, conditions, findings, openapi, search};
 use crate::resources;
 use crate::resources::sns::topics;
 
@@ -86,6 +86,7 @@ pub(super) fn router(api: &Arc<Api>) -> Router<Arc<Api>> {
     let routes = all().fold(Router::new(), |router, route| {
         let mut handler = (route.on)(route.handler);
         if let Some(tag) = route.tag {
+            handler = conditions::guard(api, route, handler);
             let needed = (Arc::clone(api), tag);
             handler = handler.route_layer(middleware::from_fn_with_state(needed, must_be));
         }

@@ -3,17 +3,19 @@
 use std::path::Path;
 
 use clap::Args;
+use isthmus_api::common::Object;
 use isthmus_api::queues::QueueDetails;
 use isthmus_api::sqs::SqsSettings;
 use isthmus_api::units::{ByteSize, TimeSpan};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::ManageError;
+use crate::conditions::exists;
 use crate::data_streams::tag_changes;
 use crate::objects::texts;
 use crate::table::cell;
 use crate::units::seconds;
+use crate::{Broker, ManageError};
 
 /// The value that removes a setting.
 const NONE: &str = "none";
@@ -100,6 +102,24 @@ impl Settings {
             .extend(named.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
         Ok(SqsSettings { attributes, tags: tag_changes(&self.tag, &[])? })
     }
+}
+
+/// Fails if `create` would shorten the retention of an existing queue, which deletes messages.
+pub(super) fn keep_retention(
+    broker: &Broker,
+    path: &str,
+    attributes: &Object,
+) -> Result<(), ManageError> {
+    const RETENTION: &str = "MessageRetentionPeriod";
+    let seconds = |value: &Value| value.as_u64().or_else(|| value.as_str()?.parse().ok());
+    let Some(given) = attributes.get(RETENTION).and_then(seconds) else { return Ok(()) };
+    let Ok(queue) = broker.get::<QueueDetails>(path) else { return Ok(()) };
+    let stored =
+        queue.sqs.as_ref().and_then(|sqs| sqs.attributes.get(RETENTION)?.parse::<u64>().ok());
+    if queue.queue.lengths.messages > 0 && stored.is_none_or(|stored| given < stored) {
+        return Err(exists(path, "queues"));
+    }
+    Ok(())
 }
 
 fn read_policy(file: &Path) -> Result<String, ManageError> {

@@ -75,12 +75,12 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         Command::ChangePassword { user, password } => {
             output.banner(&format!("Changing password for user \"{user}\""));
             let body = with_password(given_or_read(password)?, false, existing(cx, &user)?.tags);
-            broker.put(&path("users", &[&user]), &body)?;
+            broker.update(&path("users", &[&user]), &body)?;
         }
         Command::ClearPassword { user } => {
             output.banner(&format!("Clearing password for user \"{user}\""));
             let body = with_password(String::new(), false, existing(cx, &user)?.tags);
-            broker.put(&path("users", &[&user]), &body)?;
+            broker.update(&path("users", &[&user]), &body)?;
         }
         Command::AuthenticateUser { user, password } => {
             output.banner(&format!("Authenticating user \"{user}\""));

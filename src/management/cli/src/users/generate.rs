@@ -1,14 +1,13 @@
 //! `--generate-password`: gives each user its own random password, and prints it once.
 
-use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
 
 use isthmus_api::users::{
-    GeneratePasswords, GeneratedPassword, GeneratedPasswords, Permission, PutUser, User,
+    GeneratePasswords, GeneratedPassword, GeneratedPasswords, Permission, PutUser,
 };
 use serde_json::{Map, Value};
 
-use super::{CreateArgs, find, grant_full_access, is_administrator, parse_tags, path, summary};
+use super::{CreateArgs, grant_full_access, parse_tags, path, summary};
 use crate::user_import::{require_vhost, store};
 use crate::{Broker, ManageError, complain};
 
@@ -18,30 +17,16 @@ type Stored = Vec<(String, String)>;
 pub(super) fn create(
     broker: &Broker,
     args: &CreateArgs,
-    mut names: Vec<String>,
+    names: &[String],
+    skipped: usize,
 ) -> Result<(), ManageError> {
-    // Only the last password of a repeated name would work.
-    let mut seen = HashSet::new();
-    names.retain(|name| seen.insert(name.clone()));
     require_vhost(broker, args.full_access.as_deref())?;
-    let users = match &names[..] {
-        [name] => Vec::from_iter(find(broker, name)?),
-        _ => broker.get::<Vec<User>>("/api/users")?.body,
-    };
-    let users = users.iter().filter(|user| seen.contains(&user.name));
-    let before: HashMap<&String, &User> = users.map(|user| (&user.name, user)).collect();
-    let tags = args.tags.as_deref().map(parse_tags);
-    if tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
-        args.confirmation.before_removing(broker, before.values().copied())?;
-    }
-    let tags_of = |name: &String| {
-        tags.clone().or_else(|| before.get(name).map(|user| user.tags.clone())).unwrap_or_default()
-    };
+    let tags = args.tags.as_deref().map(parse_tags).unwrap_or_default();
     let mut stored = Stored::new();
     let result = names.chunks(GeneratePasswords::COUNT_MAX).try_for_each(|names| {
         let passwords = generate(broker, names.len())?;
         let users = names.iter().zip(passwords).map(|(name, generated)| {
-            (name.clone(), body(&generated, tags_of(name)), generated.password)
+            (name.clone(), body(&generated, Some(&tags)), generated.password)
         });
         // An import is much faster than a request per user, but cannot adopt.
         if names.len() > 1 && !args.adopt {
@@ -53,14 +38,18 @@ pub(super) fn create(
     // Also after an error: these users already have their new passwords.
     print(broker, stored)?;
     result?;
-    complain(&format!("{}; passwords are not shown again", summary(&names, before.len())));
+    complain(&format!("{}; passwords are not shown again", summary(names, skipped)));
     Ok(())
 }
 
-pub(super) fn update(broker: &Broker, name: &str, tags: &[String]) -> Result<(), ManageError> {
+pub(super) fn update(
+    broker: &Broker,
+    name: &str,
+    tags: Option<&[String]>,
+) -> Result<(), ManageError> {
     let mut stored = Stored::new();
     for generated in generate(broker, 1)? {
-        broker.put(&path(name), &body(&generated, tags.to_vec()))?;
+        broker.update(&path(name), &body(&generated, tags))?;
         stored.push((name.to_owned(), generated.password));
     }
     print(broker, stored)
@@ -71,11 +60,11 @@ fn generate(broker: &Broker, count: usize) -> Result<Vec<GeneratedPassword>, Man
     Ok(broker.post_for::<GeneratedPasswords>("/api/generated-passwords", &request)?.body.passwords)
 }
 
-fn body(generated: &GeneratedPassword, tags: Vec<String>) -> PutUser {
+fn body(generated: &GeneratedPassword, tags: Option<&[String]>) -> PutUser {
     PutUser {
         password_hash: Some(generated.password_hash.clone()),
         hashing_algorithm: Some(generated.hashing_algorithm.clone()),
-        tags: Some(tags),
+        tags: tags.map(<[_]>::to_vec),
         ..PutUser::default()
     }
 }
@@ -132,6 +121,8 @@ fn print(broker: &Broker, stored: Stored) -> Result<(), ManageError> {
     };
     written.and_then(|()| out.flush()).map_err(|error| ManageError::File {
         path: "standard output".to_owned(),
-        what: format!("{error}; the new passwords are lost, so run the command again"),
+        what: format!(
+            "{error}; the new passwords are lost, so set others with `isthmus users update`"
+        ),
     })
 }

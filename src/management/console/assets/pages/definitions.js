@@ -7,10 +7,11 @@ import { stringifyJson } from '../json.js'
 import { refreshNow } from '../poll.js'
 import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
+import { lossIn, lossOf } from '../ui/conditions.js'
 import { ask } from '../ui/dialog.js'
 import { optional } from '../ui/form.js'
 import { localList } from '../ui/list.js'
-import { describeChange, effectsNotice, lossOf } from './policies/effects.js'
+import { describeChange, effectsNotice } from './policies/effects.js'
 
 /** @type {Record<string, string>} those whose name in the document is not the label */
 const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
@@ -121,7 +122,7 @@ async function confirm({ text, document }, name, target, show) {
       notice('info', 'Existing users, permissions, policies, limits, topics and subscriptions are replaced. ',
         'Existing queues and exchanges are not changed.')],
     // The text as it is: JavaScript would round large integers.
-    requests: () => [{ method: 'POST', path: target, body: text, file: name }],
+    requests: () => [{ method: 'POST', path: target, body: text, file: name, loss: lossIn(preview.effects) }],
     then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? []),
   })
 }

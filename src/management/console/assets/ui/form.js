@@ -264,3 +264,14 @@ export async function vhostField(initial) {
   node.hidden = all.length === 1
   return { node, input, value: () => input.value }
 }
+
+/**
+ * Reads only what differs from how the form began, so that a save does not undo the changes of others.
+ * @template {Record<string, unknown>} Values
+ * @param {() => Values} read
+ */
+export function changesOf(read) {
+  const initial = read()
+  return () => /** @type {Partial<Values>} */ (
+    Object.fromEntries(Object.entries(read()).filter(([name, value]) => value !== initial[name])))
+}

@@ -114,16 +114,24 @@ async fn preview(
     vhost: Option<Path<String>>,
     body: Unread<DefinitionsDocument>,
 ) -> Result<Json<ImportPreview>, ApiError> {
-    let vhost = vhost.map(|Path(vhost)| vhost);
+    preview_of(&api, &caller, vhost.map(|Path(vhost)| vhost), body).await.map(Json)
+}
+
+pub(crate) async fn preview_of(
+    api: &Api,
+    caller: &Caller,
+    vhost: Option<String>,
+    body: Unread<DefinitionsDocument>,
+) -> Result<ImportPreview, ApiError> {
     if let Some(vhost) = &vhost {
-        caller.must_see(&api, vhost).await?;
+        caller.must_see(api, vhost).await?;
     }
-    let ((document, turn), definitions) = (read(&api, body).await?, api.definitions()?);
+    let ((document, turn), definitions) = (read(api, body).await?, api.definitions()?);
     let previewing = request::spawn(async move {
         let _turn = turn;
         definitions.preview_import(document, vhost).await
     });
-    Ok(Json(previewing.await.map_err(|_| ApiError::Unavailable)??))
+    Ok(previewing.await.map_err(|_| ApiError::Unavailable)??)
 }
 
 async fn import_body(

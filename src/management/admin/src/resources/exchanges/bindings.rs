@@ -267,7 +267,7 @@ pub(super) async fn post(
 
 type OnePath = Path<(String, String, String, String, String)>;
 
-async fn find(
+pub(crate) async fn find(
     api: &Api,
     Path((vhost, source, kind, name, properties)): OnePath,
 ) -> Result<(String, BindingDef), ApiError> {

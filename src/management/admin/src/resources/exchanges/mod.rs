@@ -1,6 +1,6 @@
 //! Exchanges, with their bindings and retained messages.
 
-mod bindings;
+pub(crate) mod bindings;
 mod history;
 pub(crate) mod retained;
 mod routing;

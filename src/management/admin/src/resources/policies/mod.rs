@@ -1,7 +1,7 @@
 //! Policies, operator policies and parameters.
 
 mod parameters;
-mod preview;
+pub(crate) mod preview;
 pub(crate) mod search;
 
 use std::borrow::Cow;

@@ -86,7 +86,7 @@ pub(super) async fn of_deletion(
     Ok(Json(effects(&api, (key, None)).await?))
 }
 
-async fn effects(api: &Api, change: PolicyChange) -> Result<PolicyEffects, ApiError> {
+pub(crate) async fn effects(api: &Api, change: PolicyChange) -> Result<PolicyEffects, ApiError> {
     let (turn, definitions) = (Arc::clone(&api.matching).lock_owned().await, api.definitions()?);
     let comparing = request::spawn(async move {
         let _turn = turn;

@@ -440,12 +440,6 @@ async fn get(
     }))
 }
 
-#[derive(Debug, Default, Deserialize)]
-struct PutCondition {
-    #[serde(rename = "if-absent", default)]
-    if_absent: bool,
-}
-
 const NAME_BYTES_MAX: usize = 255;
 
 async fn put(
@@ -453,7 +447,6 @@ async fn put(
     caller: Caller,
     Extension(peer): Extension<Peer>,
     Path((vhost, name)): Path<(String, String)>,
-    Query(condition): Query<PutCondition>,
     body: Body<DeclareQueue>,
 ) -> Result<StatusCode, ApiError> {
     let DeclareQueue { durable, auto_delete, arguments, attributes, tags } = body.0?;
@@ -474,9 +467,6 @@ async fn put(
         durable.or(existing).unwrap_or(!is_classic || has_sqs_settings || name.ends_with(".fifo"));
     let queue = QueueBody { durable, auto_delete, arguments };
     let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
-    if condition.if_absent && !is_new {
-        return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));
-    }
     // AMQP 0-9-1 could not name it. One that exists stays usable.
     if is_new && name.len() > NAME_BYTES_MAX {
         let why =

@@ -17,7 +17,7 @@ use crate::api::body::WithSchema;
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part};
 use crate::api::setting_rows::{self, Entry, Listing};
-use crate::api::signature::List;
+use crate::api::signature::{Encoded, List};
 use crate::api::{Api, ApiError, ApiState};
 use crate::resources::vhosts;
 
@@ -95,6 +95,16 @@ pub(super) async fn get_role(
     caller.must_be(Tag::Administrator)?;
     let (settings, key) = (api.settings().await?, named.key());
     Ok(Json(show_role(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
+}
+
+pub(super) async fn get_policy(
+    State(api): ApiState,
+    Path(named): Path<Named>,
+) -> Result<Encoded<IamPolicy>, ApiError> {
+    let (settings, key) = (api.settings().await?, named.key());
+    let whole = to_json(&key, settings.get(&key).ok_or(ApiError::NotFound)?);
+    let policy = named.policy.and_then(|name| whole[POLICIES].get(name));
+    Ok(Encoded::new(Json(policy.ok_or(ApiError::NotFound)?)))
 }
 
 fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {

@@ -65,12 +65,14 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/iam/users/{name}" administrator iam::get_user "The IAM policies of a user";
     put    "/api/iam/users/{name}" administrator iam::put_user "Replace all IAM policies of a user";
     delete "/api/iam/users/{name}" administrator iam::delete "Remove all IAM policies of a user, so that only permissions apply";
+    get    "/api/iam/users/{name}/policies/{policy}" administrator iam::get_policy "An IAM policy of a user";
     put    "/api/iam/users/{name}/policies/{policy}" administrator iam::put_policy "Add or replace an IAM policy of a user";
     delete "/api/iam/users/{name}/policies/{policy}" administrator iam::delete "Remove an IAM policy of a user";
     get    "/api/iam/roles" administrator iam::roles "All IAM roles";
     get    "/api/iam/roles/{vhost}/{name}" administrator iam::get_role "An IAM role";
     put    "/api/iam/roles/{vhost}/{name}" administrator iam::put_role "Create or replace an IAM role";
     delete "/api/iam/roles/{vhost}/{name}" administrator iam::delete "Delete an IAM role, and end its sessions";
+    get    "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::get_policy "A policy of an IAM role";
     put    "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::put_policy "Add or replace a policy of an IAM role";
     delete "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::delete "Remove a policy of an IAM role";
     get    "/api/permissions" administrator permissions::list "All permissions";
@@ -176,6 +178,9 @@ struct PutQuery {
     /// Refuses to replace an existing user.
     #[serde(default)]
     if_absent: bool,
+    /// Checked again here, because the user may be deleted while the password is hashed.
+    #[serde(default, rename = "if-exists")]
+    if_exists: bool,
     /// Gives a new user what an earlier user of this name left behind.
     #[serde(default)]
     adopt: bool,
@@ -208,6 +213,9 @@ async fn put(
         }
         Some(before) if keeps_tags => user.tags.clone_from(&before.tags),
         Some(_) => {}
+        None if query.if_exists => {
+            return Err(ApiError::Precondition(format!("the user '{name}' no longer exists")));
+        }
         None if query.adopt => {
             let by = caller.user.name();
             tracing::info!(?by, user = name, "a new user adopts what is stored under its name");

@@ -1,9 +1,10 @@
 // Changing IAM policies, tags and roles.
 
-import { get, path } from '../../api.js'
+import { path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { stringifyJson } from '../../json.js'
 import { notice } from '../../ui/card.js'
+import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { jsonField, pairsField, picker, row, secondsField, vhostField } from '../../ui/form.js'
 
@@ -43,13 +44,8 @@ export function editPolicy(owner, existing) {
   ask({
     title: `${existing ? 'Edit' : 'Add'} IAM policy${owner ? ` of ${owner.name}` : ''}`, action: 'Save', isWide: true,
     content: [row(!owner && user.node, field('Policy name', name)), document.node], done: 'Policy saved.',
-    requests: () => {
-      if (!existing && owner && Object.hasOwn(owner.policies, name.value)) {
-        throw new Error(`The policy “${name.value}” already exists.`)
-      }
-      return [{ method: 'PUT', body: document.value(),
-        path: (owner ? pathOf(owner) : path`iam/users/${user.value()}`) + path`/policies/${name.value}` }]
-    },
+    requests: () => [{ method: 'PUT', body: document.value(), only: existing ? 'edit' : 'create',
+      path: (owner ? pathOf(owner) : path`iam/users/${user.value()}`) + path`/policies/${name.value}` }],
   })
 }
 
@@ -70,7 +66,7 @@ export function editIamTags(owner, isNew) {
     content: [isNew && notice('warning', 'Once it has IAM tags, this user’s access keys can do only what policies allow.'),
       el('p', { class: 'muted' }, 'Policies refer to them as ', el('code', {}, 'aws:PrincipalTag/NAME'), '.'), tags.node],
     requests: () => isNew && tags.value().length === 0 ? [] : [{ method: 'PUT', path: pathOf(owner),
-      body: /** @satisfies {Api.PutIamUser} */ ({
+      ...createOrEdit(isNew ? null : owner), body: /** @satisfies {Api.PutIamUser} */ ({
         ...owner, tags: Object.fromEntries(tags.value().map(({ name, value }) => [name, value])) }) }],
   })
 }
@@ -88,25 +84,19 @@ export function clearPolicies(user) {
 /** @param {Api.IamRole} [role] the one to edit */
 export async function editRole(role) {
   const vhost = role ? { node: null, value: () => role.vhost } : await vhostField()
-  /** @type {Api.IamRole[]} */
-  const taken = role ? [] : await get('iam/roles?columns=name,vhost')
   const name = nameInput(role?.name)
   const user = picker('Acts as user', () => 'users', { value: role?.user ?? '', placeholder: 'The caller',
     hint: 'This user’s permissions and limits apply.' })
   const seconds = secondsField('Maximum session duration', { value: role?.max_session_duration ?? 3_600, min: 900, max: 43_200 })
   const trust = editor('Trust policy', role?.trust_policy ?? TRUST, 'Who can assume the role.')
+  const untouched = trust.value()
   ask({
     title: role ? `Edit role ${role.name}` : 'Create role', action: role ? 'Save' : 'Create role', isWide: true,
     content: [row(field('Role name', name), vhost.node), row(user.node, seconds.node), trust.node],
     done: role ? 'Role saved.' : 'Role created.',
-    requests: () => {
-      if (taken.some((other) => other.name === name.value && other.vhost === vhost.value())) {
-        throw new Error(`The role “${name.value}” already exists.`)
-      }
-      return [{ method: 'PUT', path: path`iam/roles/${vhost.value()}/${name.value}`,
-        body: /** @satisfies {Api.PutIamRole} */ ({ trust_policy: trust.value(),
-          policies: role?.policies, tags: role?.tags, user: user.value() || null, max_session_duration: seconds.value() }) }]
-    },
+    requests: () => [{ method: 'PUT', path: path`iam/roles/${vhost.value()}/${name.value}`, ...createOrEdit(role),
+      body: /** @satisfies {Api.PutIamRole} */ ({ trust_policy: role && trust.value() === untouched ? role.trust_policy : trust.value(),
+        policies: role?.policies, tags: role?.tags, user: user.value() || null, max_session_duration: seconds.value() }) }],
     then: role ? undefined : () => { location.hash = link('users', 'roles', vhost.value(), name.value) },
   })
 }

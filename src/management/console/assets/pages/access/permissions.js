@@ -4,6 +4,7 @@ import { path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
+import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { picker, vhostField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
@@ -132,7 +133,8 @@ async function edit(kind, known) {
   ask({
     title: `${kind.title} ${subject}`, action: 'Save', done: `${kind.title} saved.`,
     content: [user.node, vhost.node, exchange.node, ...patterns.nodes, ...filters?.nodes ?? []],
-    requests: () => [{ method: 'PUT', path: kind.path + path`/${vhost.value()}/${user.value()}`,
+    requests: () => [{ method: 'PUT', ...known.read !== undefined && createOrEdit(known),
+      path: kind.path + path`/${vhost.value()}/${user.value()}` + (kind === TOPICS && known.exchange ? path`/${known.exchange}` : ''),
       body: { ...kind === TOPICS && { exchange: exchange.value() }, ...patterns.value(), ...filters?.value() } }],
   })
 }

@@ -123,13 +123,13 @@ export async function editTags({ name, tags: initial }) {
 }
 
 /** @param {Api.User} user */
-export async function changePassword({ name, tags }) {
+export async function changePassword({ name }) {
   const password = await passwordField()
   ask({
     title: `Change the password of ${name}`, action: 'Change password', done: 'Password changed.',
     content: [password.node, el('p', {}, 'The old password stops working for new connections and in the console.')],
-    requests: () => [{ method: 'PUT', path: path`users/${name}`,
-      body: /** @satisfies {Api.PutUser} */ ({ ...password.value(), tags }) }],
+    requests: () => [{ method: 'PUT', path: path`users/${name}`, only: 'edit',
+      body: /** @satisfies {Api.PutUser} */ (password.value()) }],
   })
 }
 

@@ -4,6 +4,7 @@ import { change, path } from '../../api.js'
 import { el, field, link, select } from '../../dom.js'
 import { exactNumber, stringifyJson } from '../../json.js'
 import { actions, button } from '../../ui/button.js'
+import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, jsonField, optional, picker, row, section, vhostField } from '../../ui/form.js'
 import { connectionTest } from './test.js'
@@ -201,7 +202,7 @@ export async function editBridge(stored) {
         field('Filter', filter, 'A JMS selector, such as region = \'eu\'.'), more.node),
       actions(test, el('small', {}, 'The bridge runs with your permissions.')), result.node,
     ],
-    requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body() }],
+    requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body(), ...createOrEdit(stored) }],
     done: stored ? 'Bridge saved.' : 'Bridge created.',
     then: stored ? undefined : () => { location.hash = link('bridges', vhost(), name.value) },
   })

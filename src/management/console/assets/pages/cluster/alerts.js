@@ -58,7 +58,7 @@ async function edit(current) {
     title: 'Set the alert topic', action: 'Save', done: 'Alerts enabled.',
     content: [vhost.node, field('Topic', topic, 'An existing topic. Its subscribers see the findings of all virtual hosts.'),
       field('Findings', severity)],
-    requests: () => [{ method: 'PUT', path: PATH, body: /** @satisfies {Api.AlertTopic} */ ({
+    requests: () => [{ method: 'PUT', path: PATH, stored: current, unwrap: (status) => status.target, body: /** @satisfies {Api.AlertTopic} */ ({
       vhost: vhost.value(), topic: topic.value.trim(), severity: severity.value === 'urgent' ? 'urgent' : 'warning' }) }],
   })
 }

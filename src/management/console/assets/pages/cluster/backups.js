@@ -45,7 +45,7 @@ function edit(current) {
   ask({
     title: 'Schedule backups', action: 'Save', done: 'Backups scheduled.',
     content: [field('Destination', destination, 'A directory that exists on every node, or s3://BUCKET/PREFIX.'), row(interval.node, keep.node)],
-    requests: () => [{ method: 'PUT', path: PATH, body: /** @satisfies {Api.BackupSchedule} */ ({
+    requests: () => [{ method: 'PUT', path: PATH, stored: current, unwrap: (status) => status.schedule, body: /** @satisfies {Api.BackupSchedule} */ ({
       destination: destination.value.trim(), interval_seconds: interval.value() ?? 86_400, keep: keep.value() ?? 7 }) }],
   })
 }

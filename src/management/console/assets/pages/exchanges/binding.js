@@ -95,7 +95,8 @@ export function unbind({ vhost, source, destination_type: type, destination, rou
     title: `Unbind ${destination} from ${source}?`, action: 'Unbind', isDangerous: true, done: 'Binding removed.',
     content: [el('p', {}, `The binding${key && ` with the key “${key}”`} will be removed. `,
       'Messages that it has already routed stay where they are.')],
-    requests: () => [{ method: 'DELETE', path: path`bindings/${vhost}/e/${source}/${type[0]}/${destination}/${id}` }],
+    requests: () => [{ method: 'DELETE', path: path`bindings/${vhost}/e/${source}/${type[0]}/${destination}/${id}`,
+      loss: { targets: 0 } }],
   })
 }
 

@@ -131,7 +131,7 @@ function deleteExchange(vhost, name, bindings) {
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
     content: [el('p', {}, `The exchange and ${counted(bindings, 'binding')} will be deleted, and publishing to it `,
       'will fail. Queues keep their messages.')],
-    requests: () => [{ method: 'DELETE', path: path`exchanges/${vhost}/${name}` }],
+    requests: () => [{ method: 'DELETE', path: path`exchanges/${vhost}/${name}`, loss: { targets: 0 } }],
     done: 'Exchange deleted.', then: () => { location.hash = link('exchanges') },
   })
 }

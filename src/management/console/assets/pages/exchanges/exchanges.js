@@ -86,7 +86,7 @@ async function createExchange() {
     title: 'Create exchange', action: 'Create exchange', done: 'Exchange created.',
     content: [field('Name', name), vhost.node, typeField, delayedField, durable.node, alternate.node,
       optional('Advanced settings', false, autoDelete.node, internal.node), optional('Arguments', false, more.node)],
-    requests: () => [{ method: 'PUT', path: path`exchanges/${vhost.value()}/${name.value}`,
+    requests: () => [{ method: 'PUT', path: path`exchanges/${vhost.value()}/${name.value}`, only: 'create',
       body: /** @satisfies {Api.DeclareExchange} */ ({
         type: type.value, durable: durable.value(), auto_delete: autoDelete.value(), internal: internal.value(),
         arguments: { ...alternate.value() && { 'alternate-exchange': alternate.value() },

@@ -5,6 +5,7 @@ import { el, field, select } from '../../dom.js'
 import { need } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
+import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { row, rowsField, section, vhostField } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
@@ -80,9 +81,9 @@ async function editSet(upstreams, stored) {
   ask({
     title: stored ? `Edit upstream set ${stored.name}` : 'Create upstream set', action: stored ? 'Save' : 'Create upstream set',
     done: 'Upstream set saved.', isWide: true,
-    content: [place && row(field('Name', name, 'A set with the same name is replaced.'), place.node),
+    content: [place && row(field('Name', name), place.node),
       section('Upstreams', entries.node)],
-    requests: () => [{ method: 'PUT', path: setPath(vhost(), name.value),
+    requests: () => [{ method: 'PUT', path: setPath(vhost(), name.value), ...createOrEdit(stored),
       body: /** @satisfies {Api.SetParameter} */ ({ value: entries.value() }) }],
   })
 }

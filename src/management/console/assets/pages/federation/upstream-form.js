@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { notice } from '../../ui/card.js'
+import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, optional, row, vhostField } from '../../ui/form.js'
 import { inputFor } from '../policies/form.js'
@@ -61,12 +62,12 @@ export async function editUpstream(stored, isPaused) {
     title: stored ? `Edit upstream ${stored.name}` : 'Create upstream', action: stored ? 'Save' : 'Create upstream', isWide: true,
     content: [
       isPaused && notice('warning', 'This upstream is paused. Saving it also resumes it.'),
-      place && row(field('Name', name, 'An upstream with the same name is replaced.'), place.node),
+      place && row(field('Name', name), place.node),
       field('URIs', uris, 'One per line, for the nodes of one broker.'),
       ...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node),
       el('small', {}, 'Its links run with your permissions on this broker.'),
     ],
-    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value),
+    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value), ...createOrEdit(stored),
       body: /** @satisfies {Api.SetParameter} */ ({ value: value() }) }],
     done: stored ? 'Upstream saved.' : 'Upstream created. Select it in a policy to start its links.',
     then: stored ? undefined : () => { location.hash = `${link('federation')}?tab=upstreams` },

@@ -206,7 +206,8 @@ function deleteStream(stream) {
       source === null ? 'They will be lost.' : `They stay in the data stream ${source}.`),
     stream.error_queue.records > 0 && notice('warning', `Records in the error queue: ${count(stream.error_queue.records)}. They will be lost.`),
     el('p', {}, 'What was delivered stays at the destination.')],
-    requests: () => [{ method: 'DELETE', path: deliveryPath(stream) }],
+    requests: () => [{ method: 'DELETE', path: deliveryPath(stream),
+      loss: { messages: stream.error_queue.records + (source === null ? lag : 0) } }],
     then: () => { location.hash = link('delivery-streams') },
   })
 }

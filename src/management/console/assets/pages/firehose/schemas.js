@@ -53,7 +53,7 @@ async function editSchema(schema) {
     title: schema ? `Edit ${schema.name}` : 'Add table schema', action: 'Save', done: 'Table schema saved.',
     content: [!schema && field('Name', name), !schema && vhost.node, columns.node],
     requests: () => [{ method: 'PUT', path: schemaPath(schema ?? { vhost: vhost.value(), name: name.value.trim() }),
-      body: columns.value() }],
+      only: schema ? 'edit' : 'create', body: columns.value() }],
   })
 }
 

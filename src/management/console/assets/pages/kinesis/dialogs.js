@@ -89,7 +89,7 @@ export function deleteDataStream(stream) {
     content: [notice('warning', `The exchange and its ${counted(stream.open_shards + stream.closed_shards, 'shard')} will be deleted. `,
       messages > 0 && `${counted(messages, 'record')} (${bytes(stream.bytes)}) cannot be restored. `,
       consumers > 0 && `${counted(consumers, 'consumer')} will stop.`)],
-    requests: () => [{ method: 'DELETE', path: dataStreamPath(stream) }],
+    requests: () => [{ method: 'DELETE', path: dataStreamPath(stream), loss: { messages } }],
     then: () => { location.hash = link('data-streams') },
   })
 }

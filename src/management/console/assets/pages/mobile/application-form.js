@@ -3,7 +3,7 @@
 import { path } from '../../api.js'
 import { el, field, fill, link, select } from '../../dom.js'
 import { ask } from '../../ui/dialog.js'
-import { checkbox, row } from '../../ui/form.js'
+import { changesOf, checkbox, row } from '../../ui/form.js'
 
 /** @type {Record<string, string>} */
 export const PLATFORMS = {
@@ -40,14 +40,17 @@ export function editApplication(vhost, old) {
   /** The fields of other platforms are not sent. @param {HTMLInputElement | HTMLTextAreaElement} input */
   const shown = (input) => credentials.contains(input) ? input.value.trim() : undefined
   showCredentials()
+  const values = () => ({
+    PlatformPrincipal: shown(principal) || undefined, PlatformCredential: shown(credential) || undefined,
+    ApplePlatformTeamID: shown(team), ApplePlatformBundleID: shown(bundle), Enabled: enabled.value() })
+  const attributes = old ? changesOf(values) : values
   ask({
     title: old ? `Edit ${old.name}` : 'Create platform application', action: old ? 'Save' : 'Create application',
     done: 'Application saved.',
     content: [!old && row(field('Name', name), field('Platform', platform)), credentials, enabled.node],
     requests: () => [{ method: 'PUT', path: path`sns/${vhost}/applications/${platform.value}/${name.value}`,
-      file: 'application.json', body: /** @satisfies {Api.PutPlatformApplication} */ ({ attributes: {
-        PlatformPrincipal: shown(principal) || undefined, PlatformCredential: shown(credential) || undefined,
-        ApplePlatformTeamID: shown(team), ApplePlatformBundleID: shown(bundle), Enabled: enabled.value() } }) }],
+      only: old ? 'edit' : 'create', file: 'application.json',
+      body: /** @satisfies {Api.PutPlatformApplication} */ ({ attributes: attributes() }) }],
     then: old ? undefined : () => { location.hash = link('mobile', vhost, platform.value, name.value) },
   })
 }

@@ -8,7 +8,7 @@ import { actions, button } from '../../ui/button.js'
 import { card, emptyState, notice, properties, slot } from '../../ui/card.js'
 import { copyable } from '../../ui/copy.js'
 import { ask } from '../../ui/dialog.js'
-import { checkbox } from '../../ui/form.js'
+import { changesOf, checkbox } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 import { objectPage } from '../../ui/object-page.js'
 import { PLATFORMS, editApplication } from './application-form.js'
@@ -83,13 +83,14 @@ function editEndpoint(own, old) {
   const token = el('textarea', { class: 'code', rows: 3, required: true, spellcheck: 'false' }, old?.attributes.Token)
   const data = el('input', { maxlength: 2048, value: old?.attributes.CustomUserData })
   const enabled = checkbox('Enabled', { value: old?.attributes.Enabled !== 'false' })
+  const values = () => ({ Token: token.value.trim(), CustomUserData: data.value, Enabled: enabled.value() })
+  const attributes = old ? changesOf(values) : values
   ask({
     title: old ? 'Edit endpoint' : 'Create endpoint', action: old ? 'Save' : 'Create endpoint', done: 'Endpoint saved.',
     content: [old && properties([['ARN', copyable(old.arn, 'ARN')]]).node, field('Device token', token),
       field('User data', data, 'Optional. Any text, such as a user ID.'), enabled.node],
     requests: () => [{ method: old ? 'PUT' : 'POST', path: `${own}/endpoints${old ? `/${old.id}` : ''}`,
-      body: /** @satisfies {Api.SetEndpoint} */ ({
-        attributes: { Token: token.value.trim(), CustomUserData: data.value, Enabled: enabled.value() } }) }],
+      body: /** @satisfies {Api.SetEndpoint} */ ({ attributes: attributes() }) }],
   })
 }
 

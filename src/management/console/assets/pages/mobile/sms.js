@@ -7,6 +7,7 @@ import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, properties } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
+import { changesOf } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
 /** @param {string} vhost */
@@ -48,13 +49,13 @@ export function sms(vhost) {
 function editSettings(target, attributes) {
   const sender = el('input', { maxlength: 11, value: attributes.DefaultSenderID, spellcheck: 'false' })
   const type = select({}, ['Promotional', 'Transactional'], attributes.DefaultSMSType)
+  const changes = changesOf(() => ({ DefaultSenderID: sender.value, DefaultSMSType: type.value }))
   ask({
     title: 'Edit SMS settings', action: 'Save', done: 'SMS settings saved.',
     content: [field('Default sender ID', sender, 'Optional. Up to 11 characters.'),
       field('Default message type', type)],
     requests: () => [{ method: 'PUT', path: target,
-      body: /** @satisfies {Api.SetSmsAttributes} */ ({
-        attributes: { DefaultSenderID: sender.value, DefaultSMSType: type.value } }) }],
+      body: /** @satisfies {Api.SetSmsAttributes} */ ({ attributes: changes() }) }],
   })
 }
 

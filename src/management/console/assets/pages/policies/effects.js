@@ -4,6 +4,7 @@ import { el } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { stringifyJson } from '../../json.js'
 import { notice } from '../../ui/card.js'
+import { lossOf } from '../../ui/conditions.js'
 
 const NAMED_MAX = 8
 
@@ -12,16 +13,6 @@ export function describeChange({ field, old, new: now }) {
   if (old === undefined && now === undefined) return `${field} (not shown)`
   const after = now === undefined ? 'not set' : stringifyJson(now)
   return `${field}: ${old === undefined ? '' : `${stringifyJson(old)} → `}${after}`
-}
-
-/** The messages that would be lost, as a sentence. @param {Api.PolicyEffects | null | undefined} effects */
-export function lossOf(effects) {
-  const total = effects ? effects.discarded + effects.at_risk : 0
-  const harms = [
-    total > 0 && `deletes ${effects?.at_risk ? 'up to ' : ''}${counted(total, 'message')}`,
-    effects?.stop_dead_lettering && `stops dead-lettering in ${counted(effects.stop_dead_lettering, 'queue')}`,
-  ].filter(Boolean)
-  return harms.length > 0 ? `This ${harms.join(' and ')}.` : null
 }
 
 /** @param {Api.QueueEffect} queue */

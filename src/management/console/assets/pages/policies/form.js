@@ -4,6 +4,7 @@ import { path } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
 import { exactNumber } from '../../json.js'
 import { stack } from '../../ui/card.js'
+import { NO_LOSS, createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, bytesField, millisecondsField, numberField, optional, picker, row, secondsField, vhostField }
   from '../../ui/form.js'
@@ -140,13 +141,14 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
   const preview = policyPreview(base, () => ({ vhost: vhost(), name: name.value, policy: draft() }))
   ask({
     title: policy ? `Edit ${policy.name}` : `Create ${one}`, action: policy ? 'Save' : `Create ${one}`,
-    done: 'Policy saved.', isWide: true, warn: preview.loss,
+    done: 'Policy saved.', isWide: true,
     content: [
-      row(!policy && field('Name', name, 'A policy with the same name is replaced.'), chosen?.node,
+      row(!policy && field('Name', name), chosen?.node,
         field('Pattern', pattern, 'A regular expression for names, such as ^orders\\.')),
       row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
       preview.node, ...fields.content],
-    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: body(fields.definition()) }],
+    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: body(fields.definition()),
+      ...createOrEdit(policy), loss: NO_LOSS }],
   })
   for (const event of ['input', 'click']) pattern.form?.addEventListener(event, preview.schedule)
 }

@@ -6,6 +6,7 @@ import { need } from '../../permissions.js'
 import { badges } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
+import { lossIn } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { serverList } from '../../ui/list.js'
 import { tabs } from '../../ui/tabs.js'
@@ -90,6 +91,6 @@ async function deletePolicy(kind, { vhost, name }) {
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, done: 'Policy deleted.',
     content: [el('p', {}, `Its settings stop applying at once. Where another ${kind.one} matches, that one applies instead.`),
       effectsNotice(effects)],
-    requests: () => [{ method: 'DELETE', path: target }],
+    requests: () => [{ method: 'DELETE', path: target, loss: lossIn(effects) }],
   })
 }

@@ -4,7 +4,7 @@ import { change, get, path } from '../../api.js'
 import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { stringifyJson } from '../../json.js'
-import { effectsNotice, lossOf } from './effects.js'
+import { effectsNotice } from './effects.js'
 
 const WAIT_MS = 300
 const NAMED_MAX = 8
@@ -74,6 +74,5 @@ export function policyPreview(base, wanted) {
       clearTimeout(timer)
       timer = setTimeout(update, WAIT_MS)
     },
-    loss: async () => lossOf((await load(base, wanted())).effects),
   }
 }

@@ -1,9 +1,10 @@
 // The page that creates or changes a query.
 
-import { ApiError, change, get } from '../../api.js'
+import { ApiError, get } from '../../api.js'
 import { el, field, fill, link } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { card, slot } from '../../ui/card.js'
+import { sendConditional } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { bytesField, row, vhostField } from '../../ui/form.js'
 import { explained } from '../../ui/object-page.js'
@@ -76,7 +77,8 @@ async function form(address, saved, page) {
     submit.disabled = true
     failure.update()
     try {
-      const text = saved && !isEdited() ? saved.sql : sql.field.input.value
+      // Somebody else may have changed the SQL since.
+      const text = saved && !isEdited() ? /** @type {Api.QueryStatus} */ (await get(queryPath(query))).sql : sql.field.input.value
       // A limit that is left out stays as it is, and keeps following the broker's default.
       const limit = memory.value() === saved?.memory_limit_bytes ? undefined : memory.value() ?? undefined
       await put(query, { sql: text, memory_limit_bytes: limit }, saved === null, () => leave(query))
@@ -102,15 +104,10 @@ async function form(address, saved, page) {
  */
 async function put(query, body, isNew, then) {
   const path = queryPath(query)
-  // PUT would replace it.
-  const isTaken = isNew && await get(path).catch((error) => {
-    if (error.status !== 404) throw error
-  })
-  if (isTaken) throw new Error(`A query named “${query.name}” exists already.`)
   const done = isNew ? 'Query created.' : 'Query saved.'
   try {
     /** @type {Api.QueryWarning | null} */
-    const response = await change('PUT', path, body)
+    const response = await sendConditional({ method: 'PUT', path, body, only: isNew ? 'create' : 'edit' })
     announce(response?.warning ? `Query created, but ${response.warning}.` : done)
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 409 || isNew) throw error
@@ -119,7 +116,7 @@ async function put(query, body, isNew, then) {
       title: `Discard the ${backlog.length ? 'backlog' : 'state'} of ${query.name}?`, action: 'Discard and save', isDangerous: true, done, then,
       content: [el('p', {}, 'Saving the query discards:'), el('ul', {}, ...[...state, ...backlog].map((loss) => el('li', {}, loss))),
         el('p', {}, 'Discarded records produce no results. Unchanged sources continue from their positions.')],
-      requests: () => [{ method: 'PUT', path,
+      requests: () => [{ method: 'PUT', path, only: 'edit',
         body: /** @satisfies {Api.PutQuery} */ ({ ...body, discard_state: state.length > 0, discard_backlog: backlog.length > 0 }) }],
     })
   }

@@ -54,7 +54,7 @@ export async function createQueue(initialVhost) {
       optional('Access policy', false, ...policy.content),
       optional('Tags', false, tags.node),
       optional('AMQP options and limits', false, ...amqp.content)],
-    requests: () => [{ method: 'PUT', path: `${pathOf({ vhost: vhost.value(), name: fullName() })}?if-absent=true`,
+    requests: () => [{ method: 'PUT', path: pathOf({ vhost: vhost.value(), name: fullName() }), only: 'create',
       body: /** @satisfies {Api.DeclareQueue} */ ({ ...amqp.value(), tags: tags.changes(),
         attributes: attributesOf([configuration, deadLetters, allow, policy, ...isFifo() ? [fifo] : []]) }) }],
     then: () => { location.hash = link('queues', vhost.value(), fullName()) },

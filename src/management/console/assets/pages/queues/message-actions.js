@@ -47,10 +47,11 @@ export function messageActions(queue, which, onChange) {
   function remove() {
     /** @type {Api.ActOnMessages} */
     const body = { do: 'delete', ...which() }
+    let shown = 0
     ask({ title: 'Delete messages?', action: 'Delete', isDangerous: true, ...job,
       typed: body.sequences ? undefined : queue.name,
-      content: [el('p', {}, 'Deleted messages cannot be restored.'), preview(target, body)],
-      requests: () => [{ method: 'POST', path: target, body }] })
+      content: [el('p', {}, 'Deleted messages cannot be restored.'), preview(target, body, (messages) => { shown = messages })],
+      requests: () => [{ method: 'POST', path: target, body, loss: body.sequences ? undefined : { messages: shown } }] })
   }
 
   async function save() {
@@ -69,12 +70,18 @@ export function messageActions(queue, which, onChange) {
   return { node, redrive: back }
 }
 
-/** What a request would do. @param {string} target @param {Api.ActOnMessages} request */
-function preview(target, request) {
+/**
+ * What a request would do.
+ * @param {string} target
+ * @param {Api.ActOnMessages} request
+ * @param {(messages: number) => void} [onShown]
+ */
+function preview(target, request, onShown) {
   const node = el('div', { class: 'preview', role: 'status' }, 'Counting…')
   /** @type {Promise<Api.JobPreview>} */
   const dryRun = change('POST', target, /** @satisfies {Api.ActOnMessages} */ ({ ...request, dry_run: true }))
   dryRun.then(({ messages, to, left, complete }) => {
+    onShown?.(messages)
     const targets = Object.entries(to)
     fill(node, el('p', {}, el('b', {}, `${complete ? '' : 'At least '}${counted(messages, 'message')}`),
       targets.length === 1 ? ` to ${sourceName(targets[0][0])}`

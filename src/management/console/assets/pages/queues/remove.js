@@ -56,10 +56,14 @@ export async function purgeQueues(all, then) {
     content: [preview(all, ready),
       notice('warning', `${counted(sum(all, ready), 'ready message')} will be deleted.`,
         held > 0 && ` ${counted(held, 'unacknowledged or delayed message')} will be kept.`), ...trash.content],
-    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}/contents${trash.query(at)}` })),
+    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}/contents${trash.query(at)}`,
+      loss: { messages: ready(queue) } })),
     done: all.length === 1 ? 'Queue purged.' : `${nameOf(all)} purged.`, then,
   })
 }
+
+/** The other queues that dead-letter to it, if its details are known. @param {Api.Queue & Partial<Api.QueueDetails>} queue */
+const sourcesOf = (queue) => queue.dead_letter_sources?.filter((name) => name !== queue.name) ?? []
 
 /** @param {Api.Queue[]} all @param {() => void} then */
 export async function deleteQueues(all, then) {
@@ -73,10 +77,13 @@ export async function deleteQueues(all, then) {
       messages + consumers > 0 && notice('warning',
         messages > 0 && `${counted(messages, 'message')} will be deleted. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled.`),
+      ...all.map((queue) => sourcesOf(queue).length > 0 && notice('warning',
+        `The dead letters of ${sourcesOf(queue).join(', ')} will no longer reach ${queue.name}.`)),
       all.some((queue) => !('consumer_details' in queue))
         && el('p', {}, 'Parked messages are deleted too, and are not counted here.'),
       ...trash.content],
-    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}${trash.query(at)}` })),
+    requests: () => all.map((queue, at) => ({ method: 'DELETE', path: `${pathOf(queue)}${trash.query(at)}`,
+      loss: { messages: lost(queue), targets: sourcesOf(queue).length } })),
     done: all.length === 1 ? 'Queue deleted.' : `${nameOf(all)} deleted.`, then,
   })
 }

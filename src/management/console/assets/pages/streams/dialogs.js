@@ -60,9 +60,9 @@ export async function createStream() {
   function requests() {
     if (!target().name) throw new Error('Name is required.')
     return [type.value() === 'super'
-      ? { method: 'PUT', path: superStreamPath(target()),
+      ? { method: 'PUT', path: superStreamPath(target()), only: 'create',
         body: /** @satisfies {Api.CreateSuperStream} */ ({ ...partitions.value(), arguments: retention.value() }) }
-      : { method: 'PUT', path: `${pathOf(target())}?if-absent=true`,
+      : { method: 'PUT', path: pathOf(target()), only: 'create',
         body: /** @satisfies {Api.DeclareQueue} */ ({ durable: true, arguments: retention.value() }) }]
   }
 
@@ -89,7 +89,7 @@ export function deleteStream(stream) {
         parent && `The super stream ${parent} will lose this partition.`),
       el('p', {}, 'For one hour, an administrator can restore the definition and the bindings from the Audit log. ',
         'Messages and offsets cannot be restored.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(stream) }],
+    requests: () => [{ method: 'DELETE', path: pathOf(stream), loss: { messages, targets: 0 } }],
     then: () => { location.hash = link('streams') },
   })
 }

@@ -4,6 +4,7 @@ import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { bytes } from '../../format.js'
 import { notice } from '../../ui/card.js'
+import { NO_LOSS, createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { bytesField, row, secondsField } from '../../ui/form.js'
 import { ageSeconds, ageText, milliseconds } from '../policies/keys.js'
@@ -60,7 +61,8 @@ export async function editRetention({ vhost, name }) {
     // A policy cannot be empty, and deleting it could let another one remove messages. This key changes nothing.
     if (keys.length === 0) keys.push(['stream-filter-size-bytes', Number(stream.arguments['x-stream-filter-size-bytes'] ?? 16)])
     return [{ method: 'PUT', path: path`policies/${vhost}/${policy.name}`, body: /** @satisfies {Api.PutPolicy} */ (
-      { pattern: policy.pattern, 'apply-to': 'streams', priority: policy.priority, definition: Object.fromEntries(keys) }) }]
+      { pattern: policy.pattern, 'apply-to': 'streams', priority: policy.priority, definition: Object.fromEntries(keys) }),
+    ...createOrEdit(policies.find((one) => one === policy)), loss: NO_LOSS }]
   }
 
   ask({

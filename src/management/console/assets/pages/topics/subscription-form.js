@@ -3,9 +3,9 @@
 import { path } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
 import { ask } from '../../ui/dialog.js'
-import { checkbox, choice, optional, picker } from '../../ui/form.js'
+import { changesOf, checkbox, choice, optional, picker } from '../../ui/form.js'
 import { draftTest } from './filter-test.js'
-import { changesOf, documentField } from './topic-form.js'
+import { documentField } from './topic-form.js'
 
 const CONFIRMS = 'The endpoint must confirm the subscription before it receives messages.'
 
@@ -109,7 +109,7 @@ export function createSubscription({ vhost, name, fifo, queue_arn_prefix }, then
     requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/subscriptions`,
       body: /** @satisfies {Api.SubscribeToTopic} */ ({
         protocol: protocol.value, endpoint: protocol.value === 'sqs' ? queue.value() : other.value.trim(),
-        attributes: fields.attributes() }) }],
+        attributes: fields.attributes(), create_only: true }) }],
   })
 }
 
@@ -123,7 +123,8 @@ export function subscribeQueue({ vhost, name }, arn, then) {
     title: `Subscribe ${name} to a topic`, action: 'Create subscription', done: 'Subscription created.', then,
     content: [topic.node, ...fields.content],
     requests: () => [{ method: 'POST', path: path`topics/${vhost}/${topic.value().trim()}/subscriptions`,
-      body: /** @satisfies {Api.SubscribeToTopic} */ ({ protocol: 'sqs', endpoint: arn, attributes: fields.attributes() }) }],
+      body: /** @satisfies {Api.SubscribeToTopic} */ ({
+        protocol: 'sqs', endpoint: arn, attributes: fields.attributes(), create_only: true }) }],
   })
 }
 

@@ -5,8 +5,8 @@ import { el, field, link, select } from '../../dom.js'
 import { counted } from '../../format.js'
 import { accessPolicyField } from '../../ui/access-policy.js'
 import { ask, inform } from '../../ui/dialog.js'
-import { bytesField, checkbox, choice, jsonField, numberField, optional, pairsField, row, vhostField }
-  from '../../ui/form.js'
+import { bytesField, changesOf, checkbox, choice, jsonField, numberField, optional, row, vhostField } from '../../ui/form.js'
+import { tagsField } from '../../ui/tags.js'
 
 /** The default of `MaximumMessageSize`. */
 export const MESSAGE_BYTES = 256 * 1024
@@ -35,15 +35,6 @@ export function documentField(label, options) {
 }
 
 /**
- * Reads only what differs from how the form began, so that a save does not undo the changes of others.
- * @param {() => Record<string, string>} read
- */
-export function changesOf(read) {
-  const initial = read()
-  return () => Object.fromEntries(Object.entries(read()).filter(([name, value]) => value !== initial[name]))
-}
-
-/**
  * @param {Api.TopicDetails | undefined} topic
  * @param {'access' | 'delivery' | undefined} opened
  * @param {HTMLElement} [region] a field among the advanced settings
@@ -56,7 +47,7 @@ function settings(topic, opened, region) {
   const access = accessPolicyField({ service: 'sns', value: set.Policy, arn: topic?.arn })
   const delivery = documentField('Delivery policy', { value: set.DeliveryPolicy, rows: 6, placeholder: DELIVERY_EXAMPLE,
     hint: 'For HTTP and HTTPS subscriptions. The default is 3 retries, 20 seconds apart.' })
-  const tags = pairsField('tag', Object.entries(oldTags).map(([name, value]) => ({ name, value })))
+  const tags = tagsField(oldTags)
   const size = bytesField('Maximum message size', { value: Number(set.MaximumMessageSize ?? MESSAGE_BYTES),
     min: 2 ** 10, max: 2 ** 20, hint: '1 KiB to 1 MiB.' })
   const signature = select({}, [['1', '1 (SHA-1)'], ['2', '2 (SHA-256)']], set.SignatureVersion)
@@ -82,11 +73,7 @@ function settings(topic, opened, region) {
     ArchivePolicy: isFifo && archive.value() ? JSON.stringify({ MessageRetentionPeriod: archive.value() }) : '',
   }))
 
-  function body() {
-    const removed = Object.keys(oldTags).map((key) => [key, null])
-    const kept = tags.value().map(({ name, value }) => [name, value])
-    return { attributes: attributes(), tags: Object.fromEntries([...removed, ...kept]) }
-  }
+  const body = () => ({ attributes: attributes(), tags: tags.value() })
   return { setType, body, content: [
     field('Display name', display, 'Optional. The sender’s name in emails and SMS.'), ofFifo[0], ofFifo[2],
     optional('Access policy', opened === 'access', access.node), ofStandard[0],
@@ -127,7 +114,7 @@ export function editTopic(topic, opened) {
   const { content, body } = settings(topic, opened)
   ask({
     title: `Edit ${topic.name}`, action: 'Save', done: 'Topic saved.', content,
-    requests: () => [{ method: 'PUT', path: path`topics/${topic.vhost}/${topic.name}`, body: body() }],
+    requests: () => [{ method: 'PUT', path: path`topics/${topic.vhost}/${topic.name}`, only: 'edit', body: body() }],
   })
 }
 

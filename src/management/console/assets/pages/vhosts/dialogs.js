@@ -1,15 +1,14 @@
 // Creating, editing and deleting virtual hosts.
 
-import { get, path, vhostNames } from '../../api.js'
+import { get, path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { counted } from '../../format.js'
 import { ask, inform } from '../../ui/dialog.js'
-import { checkbox, choice } from '../../ui/form.js'
+import { changesOf, checkbox, choice } from '../../ui/form.js'
 import { total } from '../access/lookup.js'
 
 /** @param {Api.Vhost} [vhost] the one to edit */
-export async function editVhost(vhost) {
-  const taken = vhost ? [] : await vhostNames()
+export function editVhost(vhost) {
   const name = el('input', { value: vhost?.name, required: true, maxlength: 255, autocapitalize: 'none', spellcheck: 'false' })
   const description = el('input', { value: vhost?.description })
   const tags = el('input', { value: vhost?.tags.join(', '), autocapitalize: 'none', spellcheck: 'false' })
@@ -20,17 +19,15 @@ export async function editVhost(vhost) {
   ], vhost?.default_queue_type ?? 'classic')
   const protection = checkbox('Deletion protection', { value: vhost?.protected_from_deletion,
     hint: 'The virtual host cannot be deleted while this is on.' })
+  const values = () => /** @satisfies {Api.PutVhost} */ ({ description: description.value, tags: tags.value,
+    default_queue_type: type.value(), protected_from_deletion: protection.value() })
+  const body = vhost ? changesOf(values) : values
   ask({
     title: vhost ? `Edit virtual host ${vhost.name}` : 'Create virtual host',
     action: vhost ? 'Save' : 'Create virtual host', done: vhost ? 'Virtual host saved.' : 'Virtual host created.',
     content: [!vhost && field('Name', name), field('Description', description),
       field('Tags', tags, 'Separated by commas.'), type.node, protection.node],
-    requests: () => {
-      if (taken.some((other) => other.name === name.value)) throw new Error(`The virtual host “${name.value}” already exists.`)
-      return [{ method: 'PUT', path: path`vhosts/${name.value}`,
-        body: /** @satisfies {Api.PutVhost} */ ({ description: description.value, tags: tags.value,
-          default_queue_type: type.value(), protected_from_deletion: protection.value() }) }]
-    },
+    requests: () => [{ method: 'PUT', path: path`vhosts/${name.value}`, only: vhost ? 'edit' : 'create', body: body() }],
     then: vhost ? undefined : () => { location.hash = link('vhosts', name.value) },
   })
 }
@@ -48,6 +45,7 @@ export async function deleteVhost(name, then) {
     title: `Delete virtual host ${name}?`, action: 'Delete', isDangerous: true, typed: name, then,
     content: [el('p', {}, 'This deletes ', el('b', {}, `${counted(queues, 'queue')} with ${counted(vhost.messages, 'message')}`),
       ', and all exchanges, topics, policies and permissions in it. Its connections are closed. This cannot be undone.')],
-    requests: () => [{ method: 'DELETE', path: path`vhosts/${name}` }], done: 'Virtual host deleted.',
+    requests: () => [{ method: 'DELETE', path: path`vhosts/${name}`, loss: { messages: vhost.messages } }],
+    done: 'Virtual host deleted.',
   })
 }
