@@ -1948,6 +1948,13 @@ export interface IamPolicy {
   /** One or more statements. */
   Statement: unknown
   /** 2012-10-17 */
+  Version: string | null
+}
+/** A policy document. A string with its text is accepted too. */
+export interface IamPolicyInput {
+  /** One or more statements. */
+  Statement: unknown
+  /** 2012-10-17 */
   Version?: string | null
 }
 export interface IamRole {
@@ -1997,7 +2004,7 @@ export interface ImportPreview {
   /** Fields that the import would ignore. */
   unknown_fields: LeftOut[]
 }
-/** What changed policies do to the queues that exist. */
+/** What changed policies, or a deletion, do to the queues that exist. */
 export interface PolicyEffects {
   /** The sum of all queues' `at_risk`. */
   at_risk: number
@@ -2009,26 +2016,28 @@ export interface PolicyEffects {
   queues: QueueEffect[]
   /** The number of queues that a policy names, but skips. */
   skipped: number
-  /** The number of queues that have `stops_dead_lettering`. */
+  /** The number of queues that have `stops_dead_lettering` or `lost_targets`. */
   stop_dead_lettering: number
 }
 export interface QueueEffect {
   /** The most further messages that can be lost, for example to a TTL or a full dead-letter queue. */
   at_risk: number
-  /** The same, if the queue has a dead-letter target with room for them. */
+  /** Messages above a new length limit that go to a dead-letter target with room for them. */
   dead_lettered: number
-  /** Messages above a new length limit that are deleted at once. Estimated for a limit in bytes. */
+  /** Messages that are certain to be deleted at once, such as those above a new length limit. */
   discarded: number
   /** The keys of its effective policy definition that change. */
   keys: ValueChange[]
+  /** The queues that its dead letters no longer reach after a deletion. */
+  lost_targets?: string[]
   name: string
   /** The policy that no longer applies. */
   replaced_policy: string | null
   /** Why a policy skips it. */
   skipped_because: string | null
   /**
-   * The reasons for which messages are dead-lettered now, and may be deleted afterwards: `expired`,
-   * `maxlen`, `delivery_limit` or `rejected`.
+   * The reasons for which messages may be deleted afterwards, although they are dead-lettered now
+   * or a policy that skips the queue asks for it: `expired`, `maxlen`, `delivery_limit` or `rejected`.
    */
   stops_dead_lettering: string[]
   vhost: string
@@ -4123,6 +4132,8 @@ export interface SubscribeToTopic {
    * @default {}
    */
   attributes?: Record<string, unknown>
+  /** Fail if the endpoint is already subscribed, unless its subscriber has lost access. */
+  create_only?: boolean
   /** An ARN, URL, email address or phone number. */
   endpoint: string
   /** sqs, http, https, email, email-json, lambda, firehose, sms or application. */
