@@ -220,7 +220,7 @@ def test_only_one_creation_succeeds_and_an_edit_creates_nothing(isthmus, name, p
     def put(condition):
         return ask(isthmus, "PUT", f"{path}?{condition}=true", body).status
 
-    path = path.format(name.replace("-", "_"))
+    path = path.format(name.replace(".", "_"))
     assert (put("if-exists"), ask(isthmus, "GET", path).status) == (412, 404)
     with ThreadPoolExecutor(4) as pool:
         statuses = sorted(pool.map(put, ["if-absent"] * 4))
@@ -242,7 +242,7 @@ def test_create_shortens_no_retention(isthmus, cli, name):
     cli(f"queues create {name} --retention 7d")
     publish(isthmus, name, [1])
     assert "already exists" in cli(f"queues create {name} --retention 1m", 1)
-    create = f"topics create {name}.fifo -a FifoTopic=true -a ArchivePolicy="
+    create = f"topics create {name.replace('.', '_')}.fifo -a FifoTopic=true -a ArchivePolicy="
     for days, code in (7, 0), (7, 0), (1, 1):
         cli(create + json.dumps({"MessageRetentionPeriod": days}, separators=(",", ":")), code)
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api_client::ApiError;
 use crate::subject::Subject;
@@ -37,9 +37,12 @@ impl Broker {
             Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => return Ok(false),
             found => found?.json,
         };
-        let is_same = json!(body)
-            .as_object()
-            .is_some_and(|fields| fields.iter().all(|(name, value)| stored[name] == *value));
+        // A policy document is sent as text, and shown as JSON.
+        let is_stored = |(name, value): (&String, &Value)| {
+            let parsed = value.as_str().and_then(|text| text.parse::<Value>().ok());
+            stored[name] == *value || parsed.is_some_and(|it| it.is_object() && stored[name] == it)
+        };
+        let is_same = json!(body).as_object().is_some_and(|fields| fields.iter().all(is_stored));
         if is_same { Ok(true) } else { Err(exists(path, noun)) }
     }
 

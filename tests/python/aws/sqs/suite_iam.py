@@ -295,7 +295,7 @@ def test_command_line(broker: Broker, user: Signer, name: str, queue: str, tmp_p
     iam("users", "create-policy", name, "sending", "send.json")
     iam("roles", "create", name, "trust.json")
     iam("roles", "create-policy", name, "sending", "send.json")
-    iam("roles", "update", name, "trust.json", "--max-session-duration", "7200")
+    iam("roles", "update", name, "trust.json", "--max-session-duration", "2h")
     session = user.assume(name, DurationSeconds=7200)
     for kind, who in (("user", user), ("role", session)):
         assert any(name in line and "sending" in line for line in iam(f"{kind}s").splitlines())

@@ -9,10 +9,10 @@ use axum::http::request::Parts;
 use isthmus_api::common::ErrorResponse;
 use isthmus_api::previews::{PolicyEffects, QueueEffect, UnconfirmedLossResponse};
 use isthmus_broker::topology::HOLDING_PREFIX;
-use isthmus_broker::{QueueEntry, QueueStats, Topology};
+use isthmus_broker::{Leader, QueueContents, QueueEntry, Topology};
 use isthmus_definitions::objects::policy;
+use isthmus_model::SettingKey;
 use isthmus_model::internal::parking_queue;
-use isthmus_model::{IdMap, SettingKey};
 use serde::Deserialize;
 
 use super::reported::{self, Reported};
@@ -156,20 +156,31 @@ impl Deleted {
         })
         .await?;
         for slice in emptied.chunks(SLICE) {
-            let ids = Vec::from_iter(slice.iter().map(|queue| queue.id));
-            let stats = api.inspect(move |leader| leader.dispatcher().stats_of(&ids)).await?;
-            let stats = IdMap::from_iter(stats);
-            let count = |stats: &QueueStats| match self {
-                Deleted::ReadyMessages => stats.ready,
-                _ => stats.messages(),
-            };
-            effects.extend(slice.iter().filter_map(|queue| {
-                let discarded = stats.get(&queue.id).map(count).filter(|count| *count > 0)?;
-                let (vhost, name) = (shown.clone(), queue.def.name.to_string());
-                Some(QueueEffect { vhost, name, discarded, ..QueueEffect::default() })
-            }));
+            let (slice, vhost) = (slice.to_vec(), shown.clone());
+            let counting = api.inspect(move |leader| {
+                Vec::from_iter(slice.iter().filter_map(|queue| {
+                    let discarded = self.count(leader, queue).filter(|count| *count > 0)?;
+                    let (vhost, name) = (vhost.clone(), queue.def.name.to_string());
+                    Some(QueueEffect { vhost, name, discarded, ..QueueEffect::default() })
+                }))
+            });
+            effects.extend(counting.await?);
         }
         Ok(PolicyEffects::of(effects))
+    }
+
+    /// The messages that one of the [emptied](Deleted::emptied) queues loses.
+    fn count(self, leader: &Leader<'_>, queue: &QueueEntry) -> Option<u64> {
+        let (dispatcher, ledger) = (leader.dispatcher(), leader.ledger());
+        // Statistics do not include the messages that an exchange or the scheduler holds.
+        if queue.def.name.starts_with(HOLDING_PREFIX) {
+            let mut pending = vec![(queue.id, QueueContents::default())];
+            let (_, contents) = dispatcher.measure_contents(ledger, &mut pending).pop()?;
+            let stored = ledger.queue(queue.id).map_or(0, |stored| stored.runs.len());
+            return Some(stored + contents.transient);
+        }
+        let (_, stats) = dispatcher.stats_of(&[queue.id]).pop()?;
+        Some(if self == Deleted::ReadyMessages { stats.ready } else { stats.messages() })
     }
 
     /// The queues whose messages are deleted.
