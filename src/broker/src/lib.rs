@@ -114,8 +114,8 @@ pub use isthmus_core::policy::Policy;
 pub use isthmus_core::stream::{DEFAULT_RETENTION_MS, FIREHOSE_OFFSET_PREFIX};
 pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
-    ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED, Parked,
-    PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashCandidate, TrashItem,
+    CUT_IDLE_TIME, ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED,
+    Parked, PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashCandidate, TrashItem,
     Whereabouts, YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};

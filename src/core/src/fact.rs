@@ -168,7 +168,15 @@ pub enum Fact {
         /// What the broker writes beside it from now on.
         annotations: Arc<Annotations>,
     },
-    /// Messages were moved to the trash, with their sequences and without their failed deliveries.
+    /// A stream that has never had a message gets all that another has, with the same offsets.
+    CopyStream {
+        /// The original.
+        from: QueueId,
+        /// The copy: an item of the trash, or the stream that an item is restored to.
+        to: QueueId,
+    },
+    /// Messages were moved to the trash or back, with their sequences and without their failed
+    /// deliveries.
     Trash {
         /// The queue that they were in.
         queue: QueueId,

@@ -329,6 +329,7 @@ impl Ledger {
                 self.apply_move(*queue, *sequence, to, (annotations, at, 0));
             }
             Fact::Trash { queue, first, len, to } => self.move_to_trash(*queue, *first, *len, *to),
+            Fact::CopyStream { from, to } => self.copy_stream(*from, *to),
             Fact::QueueState { id, next, redelivered_below } => {
                 self.change(*id, |queue| {
                     queue.next = *next;

@@ -44,8 +44,8 @@ pub mod topology;
 pub mod trash_record;
 
 pub use dispatcher::{
-    AuditStamp, Backlog, ClientName, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus,
-    Counters, Culprit, Definition, DefinitionChange, DeletedMessages, Dispatcher,
+    AuditStamp, Backlog, CUT_IDLE_TIME, ClientName, ClientStatus, Clock, ConsumerStatistics,
+    ConsumerStatus, Counters, Culprit, Definition, DefinitionChange, DeletedMessages, Dispatcher,
     DispatcherOptions, ExchangeCounters, Federated, HandoverOptions, KeptInput, LargeQueue, Link,
     LinkCount, Links, MemoryLevel, Named, Output, PAUSED, Parked, PolicyImpact, Promotion,
     ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,

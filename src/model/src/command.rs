@@ -263,12 +263,13 @@ pub enum ManageOp {
         /// The queue's name.
         queue: Arc<str>,
     },
-    /// Let the session's next [`ManageOp::Purge`] or deletion of a durable queue keep the stored
-    /// messages in the trash.
+    /// Let the session's next purge or deletion of a queue keep the messages in the trash.
     UseTrash {
         /// What the session wants to be stored with them.
         record: Table,
     },
+    /// Capture messages for the trash, or act on one of its items.
+    Trash(crate::trash::TrashOp),
     /// Prepare [`parking_queue`](crate::internal::parking_queue) for messages that a service has given
     /// up on. Answer: [`Reply::Queue`](crate::Reply::Queue), or [`Reply::Ok`](crate::Reply::Ok) if a
     /// policy asks for discarding them.

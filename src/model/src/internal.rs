@@ -35,8 +35,11 @@ pub const SUBSCRIPTION_PREFIXES: &[&str] =
 /// the limit on queues apply to them.
 pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
 
-/// The same for the streams of services: the buffers of Firehose, the archives of SNS and the state
-/// of SQL queries. The default exchange does not route to them.
+/// The prefix of those among them that hold push notifications and SMS.
+pub const SNS_MOBILE_PREFIX: &str = "amq.sns.mobile.";
+
+/// As [`SERVICE_QUEUE_PREFIX`], for the streams of services: the buffers of Firehose, the archives of
+/// SNS and the state of SQL queries. The default exchange does not route to them.
 pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
 
 /// The prefix of the queues in which redriven dead letters wait for a bridge that cannot return them
@@ -190,6 +193,26 @@ fn is_declared_by_bridge(QueueDef { arguments, .. }: &QueueDef) -> bool {
 /// The stream that buffers direct puts to the Firehose delivery stream `name`.
 pub fn firehose_buffer(name: &str) -> Arc<str> {
     format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
+}
+
+/// The two streams that take turns as its error queue.
+pub fn firehose_errors(name: &str) -> [Arc<str>; 2] {
+    [0, 1].map(|slot| format!("{SERVICE_STREAM_PREFIX}firehose-errors.{slot}.{name}").into())
+}
+
+/// The queue in which the messages of an SNS subscription wait.
+pub fn sns_outbox(subscription_id: &str) -> String {
+    format!("{SERVICE_QUEUE_PREFIX}{subscription_id}")
+}
+
+/// The queue in which a FIFO topic orders its messages.
+pub fn sns_intake(topic_id: &str) -> String {
+    format!("{SERVICE_QUEUE_PREFIX}fifo.{topic_id}")
+}
+
+/// The stream with the archive of a FIFO topic.
+pub fn sns_archive(topic_id: &str) -> String {
+    format!("{SERVICE_STREAM_PREFIX}sns.{topic_id}")
 }
 
 /// The queue for the parked messages of the queue `source`.

@@ -47,6 +47,7 @@ pub mod stream;
 mod time;
 pub mod timeline;
 mod topology;
+pub mod trash;
 mod two_phase;
 mod typed;
 mod value;

@@ -67,6 +67,10 @@ labelled! {
         SnsUndeliverable = "sns_undeliverable",
         /// SNS has discarded it on request, or because its subscription was deleted.
         SnsDiscarded = "sns_discarded",
+        /// An operator has deleted it without `permanent=true`, and the trash could not keep it.
+        NotInTrash = "not_in_trash",
+        /// The broker had put it into the trash, and needed the disk space.
+        TrashEvicted = "trash_evicted",
         /// A database has lost it, and the source no longer has it.
         DatabaseRollback = "database_rollback",
         /// A database has lost it after a redrive.
@@ -96,6 +100,8 @@ impl LossReason {
             | LossReason::Overtaken
             | LossReason::SourceGap
             | LossReason::SnsUndeliverable
+            | LossReason::NotInTrash
+            | LossReason::TrashEvicted
             | LossReason::DatabaseRollback
             | LossReason::RedriveRollback
             | LossReason::ReplayRollback
@@ -121,6 +127,8 @@ impl LossReason {
             | LossReason::BridgeLoop
             | LossReason::SnsUndeliverable
             | LossReason::SnsDiscarded
+            | LossReason::NotInTrash
+            | LossReason::TrashEvicted
             | LossReason::DatabaseRollback
             | LossReason::RedriveRollback => true,
             LossReason::SourceGap
@@ -137,6 +145,10 @@ labelled! {
     SubjectKind {
         /// A queue.
         Queue = "queue",
+        /// An exchange, for its retained messages.
+        Exchange = "exchange",
+        /// A virtual host, for its retained messages.
+        Vhost = "vhost",
         /// An MQTT client, by its ID.
         MqttClient = "mqtt_client",
         /// An SNS subscription, as `TOPIC:ID`.

@@ -140,10 +140,10 @@ def test_one_client_cannot_fill_the_retained_store(tmp_path: Path, pump_user: st
         assert connect(broker, "camera").publish("camera/more", b"1", retain=True) == 0
 
 
-@pytest.mark.parametrize("query", ["", "?topic=a/%23/b", "?usr=camera&topic=%23"])
+@pytest.mark.parametrize("query", ["", "&topic=a/%23/b", "&usr=camera&topic=%23"])
 def test_deleting_retained_messages_needs_a_valid_selection(isthmus: Broker, query: str) -> None:
     with pytest.raises(urllib.error.HTTPError, match="400"):
-        api(isthmus, "DELETE", f"mqtt/retained/%2F{query}")
+        api(isthmus, "DELETE", f"mqtt/retained/%2F?permanent=true{query}")
 
 
 def test_a_full_retained_share_delivers_wills_and_qos_0(tmp_path: Path) -> None:

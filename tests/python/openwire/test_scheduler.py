@@ -39,7 +39,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 @pytest.fixture
 def broker(shared: Broker) -> Broker:
     """A broker without jobs."""
-    api(shared, "DELETE", JOBS)
+    api(shared, "DELETE", f"{JOBS}?permanent=true")
     return shared
 
 
@@ -196,10 +196,10 @@ def test_operators_list_and_remove_jobs(broker: Broker) -> None:
     assert time.gmtime(job["next_at"] / 1000)[1:6] == (2, 29, 0, 0, 0)
     assert (job["cron"], job["fired"], job["payload_bytes"]) == ("0 0 29 2 *", 0, 6)
 
-    for path, status in ((f"{JOBS}?queue=reports", 400), (f"{JOBS}/ID:none", 404)):
+    for path, status in ((f"{JOBS}?permanent=true&queue=reports", 400), (f"{JOBS}/ID:none", 404)):
         with pytest.raises(urllib.error.HTTPError, match=str(status)):
             api(broker, "DELETE", path)
-    assert "removed: 1200" in cli("purge", "--destination", "topic://many")
+    assert "removed: 1200" in cli("purge", "--destination", "topic://many", "--permanent")
     assert "queue://reports" in cli()
     cli("delete", job["id"])
     assert jobs(broker) == []
@@ -222,7 +222,7 @@ def test_the_api_obeys_permissions(broker: Broker) -> None:
         assert ask("GET")["jobs"] == jobs(broker)[:count]
     with pytest.raises(urllib.error.HTTPError, match=r"40[13]"):
         ask("DELETE", f"/{jobs(broker)[0]['id']}")
-    assert ask("DELETE") == {"removed": 1}
+    assert ask("DELETE", "?permanent=true") == {"removed": 1}
     assert [job["destination"] for job in jobs(broker)] == ["queue://seen", "queue://hidden"]
 
 
@@ -283,7 +283,7 @@ def test_kills_neither_miss_nor_repeat_a_firing(tmp_path: Path) -> None:
             send(client, "/topic/transient", CRON="0 0 29 2 *")
         broker.kill()
         broker.start()
-        assert api(broker, "DELETE", JOBS)[1] == {"removed": 1}
+        assert api(broker, "DELETE", f"{JOBS}?permanent=true")[1] == {"removed": 1}
         start_ticking(broker.ports["any"])
         for _ in range(3):
             wait_for_progress(broker)

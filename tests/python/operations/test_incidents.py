@@ -36,7 +36,7 @@ def test_a_paused_queue_delivers_to_no_protocol(isthmus, cli, name) -> None:
         assert [finding["kind"] for finding in found] == ["queue_paused"]
         assert "paused" not in json.dumps(api(isthmus, "GET", "definitions/%2F")[1]["queues"])
         act = {"do": "delete", "text": "0001"}
-        assert api(isthmus, "POST", f"queues/%2F/{name}/messages/act", act)[1]["done"] == 1
+        assert api(isthmus, "POST", f"queues/%2F/{name}/messages/act?permanent=true", act)[1]["done"] == 1
         cli(f"queues resume {name}")
         assert [stomp.read("MESSAGE").body for _ in range(2)] == [b"0000", b"0002"]
     said = cli(f"audit-log list --filter {name}")

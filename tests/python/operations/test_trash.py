@@ -108,9 +108,7 @@ def test_permanent_deletions_and_those_of_applications_keep_nothing(isthmus, cli
         channel.queue_purge(name)
         channel.queue_delete(name)
         channel.queue_declare(name, durable=True, arguments={"x-queue-type": "stream"})
-        refusal = ask(isthmus, "DELETE", f"queues/%2F/{name}?permanent=false")
-        assert "keeps no streams" in refusal.json["reason"]
-        assert channel.queue_declare(name, passive=True)
+        channel.queue_delete(name)
     assert kept(isthmus, name) == []
 
 

@@ -48,7 +48,7 @@ impl Topic {
 
     /// The name of its archive's stream, if it has one.
     pub(super) fn archive(&self) -> Option<String> {
-        self.get(POLICY).map(|_| format!("{SERVICE_STREAM_PREFIX}sns.{}", self.id))
+        self.get(POLICY).map(|_| isthmus_model::internal::sns_archive(&self.id))
     }
 
     /// The earliest start of a replay, in milliseconds since 1970.

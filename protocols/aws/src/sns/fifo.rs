@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use super::delivery::HELD_MS;
 use super::parking::{self, Fate};
 use super::topic::Topic;
-use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
+use super::{Changed, EXCHANGE, service_client};
 use crate::common::error::Error;
 use crate::common::head::{Field, Head, write_field};
 use crate::common::queue::refusal;
@@ -70,7 +70,7 @@ impl Intake {
 }
 
 pub(super) fn queue_name(topic: &Topic) -> String {
-    format!("{QUEUE_PREFIX}fifo.{}", topic.id)
+    isthmus_model::internal::sns_intake(&topic.id)
 }
 
 /// Stores messages in the intake.

@@ -13,7 +13,7 @@ use super::attributes::{self, Attributes, flag};
 use super::delivery::kept::Kept;
 use super::replay::{self, Period};
 use super::topic::Topic;
-use super::{QUEUE_PREFIX, invalid, new_id};
+use super::{invalid, new_id};
 use crate::common::address::Address;
 use crate::common::error::{Code, Error};
 
@@ -273,7 +273,7 @@ impl Subscription {
 
     /// The queue in which its messages wait, unless they go straight to the subscribed queue.
     pub(super) fn outbox(&self) -> String {
-        format!("{QUEUE_PREFIX}{}", self.id())
+        isthmus_model::internal::sns_outbox(self.id())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {

@@ -11,8 +11,8 @@ pub struct RecordedLoss {
     pub id: String,
     /// Empty for the `others` of several virtual hosts.
     pub vhost: String,
-    /// queue, mqtt_client, subscription, bridge, query or delivery_stream; or others, for all
-    /// objects that the record had no room to name.
+    /// queue, mqtt_client, subscription, bridge, query, delivery_stream, exchange or vhost; or others,
+    /// for all objects that the record had no room to name.
     pub kind: String,
     /// The object may have been deleted since.
     pub name: String,

@@ -233,6 +233,11 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             put_range(out, 100, *queue, *first, *len);
             put_uint(out, to.0);
         }
+        Fact::CopyStream { from, to } => {
+            out.push(101);
+            put_uint(out, from.0);
+            put_uint(out, to.0);
+        }
         Fact::NextQueue(id) => {
             out.push(15);
             put_uint(out, id.0);
@@ -427,6 +432,7 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             len: r.uint()?,
             to: QueueId(r.uint()?),
         },
+        101 => Fact::CopyStream { from: QueueId(r.uint()?), to: QueueId(r.uint()?) },
         15 => Fact::NextQueue(QueueId(r.uint()?)),
         16 => Fact::DeleteVhost(r.arc_str()?),
         66 => Fact::Deleting {

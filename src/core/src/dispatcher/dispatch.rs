@@ -23,6 +23,7 @@ impl Dispatcher {
         self.clean_up_deleted_queues();
         self.router().expire_retained();
         self.catalog.apply_changed_policies(&mut self.turn, &mut self.queues);
+        self.capture_changed_limits(ledger);
         self.topology_editor().rebind_virtual_topics();
         if self.has_fan_outs() {
             self.ingress().continue_fan_outs();
@@ -93,6 +94,7 @@ impl Dispatcher {
     /// Delivers from one queue until it is empty or nobody has credit.
     pub(super) fn serve(&mut self, ledger: &Ledger, id: QueueId) {
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
+        self.capture_changed_limits(ledger);
         self.dead_letters().discard_awaiting_pages(ledger, id);
         if let Some(queue) = self.queues.get(id).filter(|q| q.delays.is_some()) {
             if queue.ready.is_chosen_from() {

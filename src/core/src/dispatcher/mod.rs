@@ -95,6 +95,7 @@ pub use self::clients::ClientStatus;
 pub use self::consumers::YIELDING_CONSUMER;
 pub use self::handover::{HandoverOptions, Promotion};
 pub use self::preview::{PolicyImpact, Room};
+pub use self::queues::CUT_IDLE_TIME;
 pub use self::queues::{Federated, PAUSED, Parked, SEARCHES};
 pub use self::receivers::Receivers;
 pub use self::routing::RetainedUsage;

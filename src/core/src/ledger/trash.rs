@@ -28,11 +28,38 @@ impl Ledger {
             }
         });
     }
+
+    /// Segments name no stream, so the copy shares them.
+    pub(super) fn copy_stream(&mut self, from: QueueId, to: QueueId) {
+        let Some(original) = self.queue(from).filter(|it| it.stream.is_some()).cloned() else {
+            return;
+        };
+        self.change(to, |copy| {
+            // A salvage can replay the fact.
+            copy.runs.remove(0, copy.next, drop);
+            for part in original.runs.iter() {
+                // The log has these bodies under the ID of the original.
+                if let Part::Here(run) = part {
+                    copy.insert(Part::Here(MessageRun { logged_at: 0, ..run.clone() }));
+                }
+            }
+            (copy.next, copy.stream) = (original.next, original.stream);
+            copy.earlier_salts = original.earlier_salts;
+        });
+    }
 }
 
 impl QueueLedger {
-    /// About how much disk space its messages take.
+    /// How many messages it has.
+    pub fn stored_messages(&self) -> u64 {
+        self.stream.as_ref().map_or(self.runs.len(), |stream| self.next - stream.first.sequence)
+    }
+
+    /// About how much disk space they take.
     pub fn stored_bytes(&self) -> u64 {
+        if let Some(stream) = &self.stream {
+            return stream.bytes - stream.first.bytes;
+        }
         let bytes = |part: &Part| match part {
             Part::Here(run) => run.payload_bytes(),
             Part::Paged(run) => run.page.bytes() * part.len() / u64::from(run.page.count.max(1)),

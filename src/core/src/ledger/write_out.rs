@@ -292,7 +292,7 @@ impl Ledger {
         }
         facts.extend((self.salt != IdSalt::NONE).then_some(Fact::Salt(self.salt)));
         let topology = &self.topology;
-        for vhost in topology.vhosts() {
+        for vhost in topology.stored_vhosts() {
             facts.push(Fact::DeclareVhost(Arc::clone(vhost)));
             for def in topology.exchanges(vhost).unwrap_or_default() {
                 if !def.name.is_empty() {

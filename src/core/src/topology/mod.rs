@@ -64,6 +64,8 @@ pub use holding::HOLDING_PREFIX;
 pub(crate) use holding::{NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
 pub(crate) use vhost::check_client_queue_name;
 
+use isthmus_model::trash::TRASH_VHOST;
+
 use crate::dedup::DedupOptions;
 use crate::policy::DedupKeys;
 
@@ -215,7 +217,9 @@ impl Topology {
         }
         let vhost = VirtualHost::new(name);
         self.revision += 1;
-        Arc::make_mut(&mut self.vhost_names).insert(vhost.name.clone());
+        if name != TRASH_VHOST {
+            Arc::make_mut(&mut self.vhost_names).insert(vhost.name.clone());
+        }
         self.vhosts.insert_mut(vhost.name.clone(), vhost);
         Declared::New
     }
@@ -238,6 +242,11 @@ impl Topology {
     /// The names of the virtual hosts, in order.
     pub fn vhosts(&self) -> Vec<&Arc<str>> {
         self.vhost_names.iter().collect()
+    }
+
+    /// The same with [`TRASH_VHOST`], if that exists.
+    pub(crate) fn stored_vhosts(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.vhost_names.iter().chain(self.vhost_name(TRASH_VHOST))
     }
 
     /// The same as a snapshot that keeps nothing else alive.

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use isthmus_api::bridges::{BridgeStatus, BridgeTestResult, TestBridge};
 use isthmus_api::common::Object;
 use isthmus_api::policies::SetParameter;
+use isthmus_api::trash::TrashKind;
 use serde_json::{Value, json};
 
 use super::keys::time_ago;
@@ -11,7 +12,7 @@ use super::objects::uptime;
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
-use crate::confirm::Confirm;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct BridgesArgs {
@@ -63,7 +64,7 @@ enum BridgesCommand {
         /// The bridge
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
 }
 
@@ -101,10 +102,9 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
         BridgesCommand::Resume(bridge) => act(bridge, "resume"),
         BridgesCommand::Drain(bridge) => act(bridge, "drain"),
         BridgesCommand::Restart(bridge) => act(bridge, "restart"),
-        BridgesCommand::Delete { name, confirm } => {
-            confirm
-                .ask(broker, &format!("Delete bridge '{name}' with any queue that it created"))?;
-            broker.delete(&parameter(name))
+        BridgesCommand::Delete { name, deletion } => {
+            let bridge = (TrashKind::Bridge, args.vhost.as_deref(), name.as_str());
+            deletion.run(broker, bridge, "any queue that it created", (&parameter(name), None))
         }
     }
 }

@@ -28,6 +28,11 @@ impl Confirm {
         Err(ManageError::Usage("cancelled; nothing was deleted".to_owned()))
     }
 
+    /// Whether the user has agreed to a question that was asked, or to any.
+    pub(crate) fn is_given(&self) -> bool {
+        self.yes || is_interactive()
+    }
+
     /// Sends a change to `path`, and asks again whenever it would lose more than the user has `seen`.
     /// `fixed` is a limit on the messages that no answer raises. A script has seen nothing, so it
     /// needs `--yes` to take a dead-letter target away: no trash can undo that.

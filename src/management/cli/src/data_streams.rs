@@ -9,6 +9,7 @@ use isthmus_api::kinesis::{
     UpdateDataStream,
 };
 use isthmus_api::sqs::TagChanges;
+use isthmus_api::trash::TrashKind;
 use isthmus_api::units::{ByteSize, TimeSpan};
 use serde::Serialize;
 use serde_json::json;
@@ -18,6 +19,7 @@ use super::table::{cell, table};
 use super::{Broker, ManageError, Target, json_file, say};
 use crate::api_client::{Reply, segment};
 use crate::confirm::Confirm;
+use crate::trash::Deletion;
 use crate::units::hours;
 
 const BASE: &str = "/api/data-streams";
@@ -75,7 +77,7 @@ enum DataStreamsCommand {
         /// The data stream name
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Split a shard in two
     Split {
@@ -189,10 +191,9 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
             broker.put(&path(name, "/settings"), &body)?;
             format!("data stream {name} updated")
         }
-        Command::Delete { name, confirm } => {
-            confirm.ask(broker, &format!("Delete data stream '{name}' with all its records"))?;
-
-            broker.delete(&path(name, ""))?;
+        Command::Delete { name, deletion } => {
+            let stream = (TrashKind::DataStream, args.vhost.as_deref(), name.as_str());
+            deletion.run(broker, stream, "all its records", (&path(name, ""), None))?;
             format!("data stream {name} deleted")
         }
         Command::Split { name, shard, at } => {

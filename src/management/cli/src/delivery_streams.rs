@@ -9,6 +9,7 @@ use isthmus_api::firehose::{
     PutFirehoseRecord, ReplayDeliveryStream, ReplayStarted, StoredTableSchema, TagDeliveryStream,
 };
 use isthmus_api::kinesis::RecordEncoding;
+use isthmus_api::trash::TrashKind;
 use isthmus_api::units::ByteSize;
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ use super::table::table;
 use super::{Broker, ManageError, Target, complain, json_file, say};
 use crate::api_client::{Reply, segment};
 use crate::confirm::{Confirm, counted};
+use crate::trash::Deletion;
 
 const STREAMS: &str = "/api/delivery-streams";
 const SCHEMAS: &str = "/api/table-schemas";
@@ -78,7 +80,7 @@ pub enum StreamsCommand {
         /// The delivery stream name
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// List the records in the error queue with their reasons, oldest first
     Errors {
@@ -123,7 +125,7 @@ pub enum StreamsCommand {
         /// The delivery stream name
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Publish a test record
     Publish {
@@ -189,13 +191,9 @@ pub(super) fn streams(
             }
             format!("delivery stream {name} updated")
         }
-        StreamsCommand::Delete { name, confirm } => {
-            confirm.ask(
-                broker,
-                &format!("Delete delivery stream '{name}' with its undelivered records"),
-            )?;
-
-            broker.delete(&path(name, ""))?;
+        StreamsCommand::Delete { name, deletion } => {
+            let stream = (TrashKind::DeliveryStream, args.vhost.as_deref(), name.as_str());
+            deletion.run(broker, stream, "its undelivered records", (&path(name, ""), None))?;
             format!("delivery stream {name} deleted")
         }
         StreamsCommand::Errors { name, offset, limit } => {
@@ -242,7 +240,7 @@ pub(super) fn streams(
             broker.delete(&path(name, "/losses"))?;
             format!("losses of {name} acknowledged")
         }
-        StreamsCommand::PurgeErrors { name, confirm } => {
+        StreamsCommand::PurgeErrors { name, deletion } => {
             // If the status cannot be read, the next request reports why.
             let status = broker.get::<DeliveryStreamStatus>(&path(name, "")).ok();
             let count = status.map(|status| status.reading.error_queue.records);
@@ -250,8 +248,8 @@ pub(super) fn streams(
                 .map_or_else(|| "all error records".to_owned(), |it| counted(it, "error record"));
             let action =
                 format!("The error queue may have the only copy. Delete {records} of '{name}'");
-            confirm.ask(broker, &action)?;
-            confirm.delete(broker, &path(name, "/errors"), count)?;
+            let path = deletion.erase(broker, &action, &path(name, "/errors"))?;
+            deletion.confirm.delete(broker, &path, count)?;
             format!("error queue of {name} purged")
         }
         StreamsCommand::Publish { name, data } => {

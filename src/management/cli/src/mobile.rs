@@ -17,6 +17,7 @@ use super::topics::Attributes;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::confirm::Confirm;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct MobileArgs<C: Subcommand> {
@@ -76,7 +77,7 @@ pub enum PushCommand {
         #[command(flatten)]
         of: Application,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// List the endpoints of an application
     Endpoints(Application),
@@ -192,14 +193,14 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                 if is_update { "updated" } else { "declared" }
             ));
         }
-        Some(PushCommand::Delete { of, confirm }) => {
+        Some(PushCommand::Delete { of, deletion }) => {
             let name = &of.name;
-            confirm.ask(
+            deletion.confirm.ask(
                 broker,
                 &format!("Delete application '{name}' with its endpoints and backlog"),
             )?;
 
-            broker.delete(&one(of))?;
+            broker.delete(&deletion.permanent.path(&one(of)))?;
             say(&format!("platform application {} deleted", of.name));
         }
         Some(PushCommand::Endpoints(of)) => {

@@ -19,7 +19,7 @@ use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::complain;
 use crate::conditions::{IF_ABSENT, IF_EXISTS, with_query};
-use crate::confirm::Confirm;
+use crate::trash::Deletion;
 
 /// How often a preview is asked for new rows.
 const PREVIEW_EVERY: Duration = Duration::from_millis(200);
@@ -70,7 +70,7 @@ enum QueriesCommand {
         /// The query
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// List the connected SQL workers
     Workers,
@@ -144,10 +144,13 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
         QueriesCommand::Preview { script, rows } => preview(broker, &vhost, script, *rows),
         QueriesCommand::Pause(Named { name }) => act(name, "pause"),
         QueriesCommand::Resume(Named { name }) => act(name, "resume"),
-        QueriesCommand::Delete { name, confirm } => {
-            confirm.ask(broker, &format!("Delete query '{name}' with its state and backlog"))?;
-
-            broker.delete(&path(name)).map(|()| say(&format!("query {name} deleted")))
+        QueriesCommand::Delete { name, deletion } => {
+            deletion
+                .confirm
+                .ask(broker, &format!("Delete query '{name}' with its state and backlog"))?;
+            broker
+                .delete(&deletion.permanent.path(&path(name)))
+                .map(|()| say(&format!("query {name} deleted")))
         }
         QueriesCommand::Workers => workers(broker),
     }

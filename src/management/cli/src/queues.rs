@@ -7,6 +7,7 @@ mod settings;
 use std::cmp::Reverse;
 
 use clap::{Args, Subcommand};
+use isthmus_api::previews::LossLimits;
 use isthmus_api::queues::{DeclareQueue, Queue, QueueDetails};
 use isthmus_api::sqs::SqsSettings;
 use isthmus_api::trash::TrashOperation;
@@ -20,7 +21,7 @@ use super::{Broker, ManageError, Target, say};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::confirm::{Confirm, counted};
 use crate::table::table;
-use crate::trash::Permanent;
+use crate::trash::{Deletion, Permanent};
 
 #[derive(Debug, Args)]
 pub struct QueuesArgs {
@@ -86,6 +87,8 @@ enum QueuesCommand {
         /// Remove a tag
         #[arg(long, value_name = "KEY")]
         untag: Vec<String>,
+        #[command(flatten)]
+        deletion: Deletion,
     },
     /// Publish a message as SQS clients do
     Publish(SendArgs),
@@ -166,13 +169,17 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             broker.put(&path(name), &body)?;
             say(&format!("queue {name} declared"));
         }
-        QueuesCommand::Update { name, settings, untag } => {
+        QueuesCommand::Update { name, settings, untag, deletion } => {
             let mut body = settings.body()?;
             body.tags.extend(untag.iter().map(|key| (key.clone(), None)));
             if body.attributes.is_empty() && body.tags.is_empty() {
                 return Err(ManageError::NoChange("queues"));
             }
-            broker.put(&format!("{}/settings", path(name)), &body)?;
+            let settings = deletion.permanent.path(&format!("{}/settings", path(name)));
+            let nothing = LossLimits { messages: Some(0), targets: Some(0) };
+            deletion
+                .confirm
+                .send(broker, &settings, (nothing, None), |path| broker.put(path, &body))?;
             say(&format!("queue {name} changed"));
         }
         QueuesCommand::Show { name } => {

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
-use crate::confirm::Confirm;
 use crate::table::table;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct RetainedArgs {
@@ -38,7 +38,7 @@ enum RetainedCommand {
         /// A topic or topic filter; use '#' for all that the options select
         filter: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
 }
 
@@ -56,9 +56,10 @@ pub(super) fn run(broker: &Broker, args: &RetainedArgs) -> Result<(), ManageErro
     let filter = match &args.command {
         None => None,
         Some(RetainedCommand::List { filter }) => filter.as_deref(),
-        Some(RetainedCommand::Delete { filter, confirm }) => {
-            confirm.ask(broker, &format!("Delete the retained messages of '{filter}'{scope}"))?;
-            path += &format!("topic={}", segment(filter));
+        Some(RetainedCommand::Delete { filter, deletion }) => {
+            let question = format!("Delete the retained messages of '{filter}'{scope}");
+            let path =
+                deletion.erase(broker, &question, &format!("{path}topic={}", segment(filter)))?;
             let response = broker.api.ask("change", "DELETE", &path, None)?;
             let deleted = Reply::<RetainedRemoval>::decode(&path, response)?.deleted;
             say(&format!("retained messages deleted: {deleted}"));

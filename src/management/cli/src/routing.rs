@@ -2,12 +2,14 @@
 
 use clap::{Args, Subcommand};
 use isthmus_api::exchanges::{Binding, CreateBinding, DeclareExchange, Exchange};
+use isthmus_api::trash::TrashKind;
 
 use super::objects::{arguments, headers, list_path};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 use crate::confirm::Confirm;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct ExchangesArgs {
@@ -54,7 +56,7 @@ enum ExchangesCommand {
         #[arg(long)]
         if_unused: bool,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
 }
 
@@ -131,8 +133,10 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
             broker.put(&path(name), &body)?;
             say(&format!("exchange {name} declared"));
         }
-        Some(ExchangesCommand::Delete { name, if_unused, confirm }) => {
-            confirm.delete(broker, &format!("{}?if-unused={if_unused}", path(name)), None)?;
+        Some(ExchangesCommand::Delete { name, if_unused, deletion }) => {
+            let exchange = (TrashKind::Exchange, args.vhost.as_deref(), name.as_str());
+            let path = format!("{}?if-unused={if_unused}", path(name));
+            deletion.run(broker, exchange, "its delayed messages", (&path, None))?;
             say(&format!("exchange {name} deleted"));
         }
     }

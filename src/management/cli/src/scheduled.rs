@@ -11,6 +11,7 @@ use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::confirm::Confirm;
 use crate::table::table;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct ScheduledArgs {
@@ -38,7 +39,7 @@ enum ScheduledCommand {
         confirm: Confirm,
     },
     /// Delete all scheduled messages of the virtual host, or of --destination
-    Purge(Confirm),
+    Purge(Deletion),
 }
 
 pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageError> {
@@ -71,10 +72,10 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
             broker.delete(&format!("{path}/{}", segment(id)))?;
             say(&format!("scheduled message {id} removed"));
         }
-        Some(ScheduledCommand::Purge(confirm)) => {
+        Some(ScheduledCommand::Purge(deletion)) => {
             let scope = args.destination.as_ref().unwrap_or(&args.vhost);
-            confirm.ask(broker, &format!("Delete all scheduled messages of '{scope}'"))?;
-
+            let question = format!("Delete all scheduled messages of '{scope}'");
+            let selected = deletion.erase(broker, &question, &selected)?;
             let response = broker.api.ask("change", "DELETE", &selected, None)?;
             let removed = Reply::<ScheduledRemoval>::decode(&selected, response)?.removed;
             say(&format!("scheduled messages removed: {removed}"));

@@ -11,6 +11,7 @@ use isthmus_api::streams::{
     CreateSuperStream, NamedPublisher, ResetOffset, ResetOffsetResponse, StoredOffset, Stream,
     SuperStream,
 };
+use isthmus_api::trash::TrashKind;
 use isthmus_api::units::{ByteSize, TimeSpan};
 use isthmus_model::stream::{MAX_AGE, SEGMENT_BYTES, Start, parse_age};
 use isthmus_model::utc;
@@ -21,7 +22,8 @@ use super::objects::{arguments, list_path};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
-use crate::confirm::{Confirm, counted};
+use crate::confirm::counted;
+use crate::trash::Deletion;
 use crate::units::seconds;
 
 const SUPER_STREAMS: &str = "/api/stream/super-streams";
@@ -62,7 +64,7 @@ enum StreamsCommand {
         #[arg(long = "super")]
         is_super: bool,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Show messages starting at an offset or time
     Browse {
@@ -164,22 +166,19 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
         StreamsCommand::Update(change) => {
             retention::update(broker, &broker.get::<Stream>(&path(&change.name))?.body, change)?
         }
-        StreamsCommand::Delete { name, is_super: false, confirm } => {
+        StreamsCommand::Delete { name, is_super: false, deletion } => {
             // A queue of this name must stay.
             let count = broker.get::<Stream>(&path(name))?.messages;
             let messages = counted(count, "message");
-            confirm.ask(broker, &format!("Delete stream '{name}' with {messages}"))?;
-            confirm.delete(
-                broker,
-                &format!("/api/queues/{vhost}/{}", segment(name)),
-                Some(count),
-            )?;
+            let stream = (TrashKind::Stream, args.vhost.as_deref(), name.as_str());
+            let path = format!("/api/queues/{vhost}/{}", segment(name));
+            deletion.run(broker, stream, &messages, (&path, Some(count)))?;
             say(&format!("stream {name} deleted"));
         }
-        StreamsCommand::Delete { name, is_super: true, confirm } => {
-            confirm.ask(broker, &format!("Delete super stream '{name}' with all its messages"))?;
-
-            broker.delete(&format!("{SUPER_STREAMS}/{vhost}/{}", segment(name)))?;
+        StreamsCommand::Delete { name, is_super: true, deletion } => {
+            let stream = (TrashKind::SuperStream, args.vhost.as_deref(), name.as_str());
+            let path = format!("{SUPER_STREAMS}/{vhost}/{}", segment(name));
+            deletion.run(broker, stream, "all its messages", (&path, None))?;
             say(&format!("super stream {name} deleted"));
         }
         StreamsCommand::Browse { name, from, count } => browse(broker, &path(name), from, *count)?,

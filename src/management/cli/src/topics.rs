@@ -8,13 +8,14 @@ use isthmus_api::sns::{
     TopicSubscription, TopicSummary, UpdateSubscription,
 };
 use isthmus_api::sqs::AcceptedMessage;
+use isthmus_api::trash::TrashKind;
 use serde_json::{Map, Value, json};
 
 use super::table::{cell, render, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 use crate::conditions::exists;
-use crate::confirm::Confirm;
+use crate::trash::Deletion;
 
 const FILTER: &str = "FilterPolicy";
 
@@ -138,7 +139,7 @@ enum TopicsCommand {
         #[command(flatten)]
         of: Topic,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Publish a message, and print its ID
     Publish(Box<Publish>),
@@ -175,7 +176,7 @@ enum TopicsCommand {
         /// The subscription's ID
         id: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Show which subscriptions a message would match, and which are blocked. Nothing is published
     Test {
@@ -238,11 +239,9 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             let sent = broker.post_for::<AcceptedMessage>(&path, &message.body())?;
             broker.show(&sent, &cell(&sent.message_id));
         }
-        Some(TopicsCommand::Delete { of, confirm }) => {
-            let name = &of.topic;
-            confirm.ask(broker, &format!("Delete topic '{name}' with its undelivered messages"))?;
-
-            broker.delete(&topic(of))?;
+        Some(TopicsCommand::Delete { of, deletion }) => {
+            let deleted = (TrashKind::Topic, args.vhost.as_deref(), of.topic.as_str());
+            deletion.run(broker, deleted, "its undelivered messages", (&topic(of), None))?;
             say(&format!("topic {} deleted", of.topic));
         }
         Some(TopicsCommand::Subscriptions { topic }) => {
@@ -277,13 +276,15 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             broker.put(&subscription(of, id), &UpdateSubscription { attributes: with.texts() })?;
             say(&format!("subscription {id} changed"));
         }
-        Some(TopicsCommand::Unsubscribe { of, id, confirm }) => {
-            confirm.ask(
+        Some(TopicsCommand::Unsubscribe { of, id, deletion }) => {
+            let name = format!("{}:{id}", of.topic);
+            let deleted = (TrashKind::Subscription, args.vhost.as_deref(), name.as_str());
+            deletion.run(
                 broker,
-                &format!("Delete subscription '{id}' with its undelivered messages"),
+                deleted,
+                "its undelivered messages",
+                (&subscription(of, id), None),
             )?;
-
-            broker.delete(&subscription(of, id))?;
             say(&format!("subscription {id} deleted"));
         }
         Some(TopicsCommand::Test { of, body, with }) => {

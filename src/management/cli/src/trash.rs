@@ -1,11 +1,14 @@
-//! `isthmus trash`, and the use of the trash by `queues purge` and `queues delete`.
+//! `isthmus trash`, and the use of the trash by the commands that delete messages.
 
 use clap::{Args, Subcommand};
 use isthmus_api::field;
-use isthmus_api::trash::{RestoreFromTrash, TrashItem, TrashOperation, TrashPreview, TrashRestore};
+use isthmus_api::trash::{
+    RestoreFromTrash, TrashItem, TrashKind, TrashOperation, TrashPreview, TrashRestore,
+};
 use serde_json::json;
 
-use crate::api_client::Reply;
+use crate::api_client::{Reply, segment};
+use crate::conditions::with_query;
 use crate::confirm::{Confirm, counted};
 use crate::objects::{relative_time, uptime};
 use crate::queues::jobs;
@@ -15,11 +18,13 @@ use crate::{Broker, ManageError, Target, complain, say};
 
 const PATH: &str = "/api/trash";
 
+const PERMANENT: &str = "permanent=true";
+
 #[derive(Debug, Args)]
 pub struct TrashArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The virtual host; defaults to all for lists and IDs, and to "/" for a queue's name
+    /// The virtual host; defaults to all for lists and IDs, and to "/" for a name
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
@@ -30,11 +35,11 @@ pub struct TrashArgs {
 enum TrashCommand {
     /// List what can be restored, newest first; this is the default
     List,
-    /// Put the messages back; a deleted queue is created again with its bindings
+    /// Put the messages back; what was deleted is created again with its bindings
     Restore {
         #[command(flatten)]
         selection: Selection,
-        /// Put the messages into this existing queue instead
+        /// Put the messages into this existing queue instead, or give a stream this name
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
     },
@@ -55,9 +60,10 @@ enum TrashCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Selection {
-    /// The name of the queue that was purged or deleted
+    /// The name of the queue, stream, virtual host or other object
+    #[arg(value_name = "NAME")]
     queue: Option<String>,
-    /// The item's ID, if a queue has several
+    /// The item's ID, if several have the name
     #[arg(long, value_name = "ID")]
     id: Option<u64>,
 }
@@ -69,11 +75,14 @@ impl Selection {
         vhost: Option<&str>,
     ) -> Result<&'i TrashItem, ManageError> {
         let matches = |item: &&Reply<TrashItem>| match &self.queue {
-            Some(queue) => item.queue == *queue && item.vhost == vhost.unwrap_or("/"),
+            Some(name) => {
+                item.queue == *name
+                    && (item.kind == TrashKind::Vhost || item.vhost == vhost.unwrap_or("/"))
+            }
             None => self.id == Some(item.id),
         };
         let wanted = match &self.queue {
-            Some(queue) => format!("queue '{queue}' in virtual host '{}'", vhost.unwrap_or("/")),
+            Some(queue) => format!("'{queue}' of virtual host '{}'", vhost.unwrap_or("/")),
             None => format!("item {}", self.id.unwrap_or_default()),
         };
         Err(ManageError::Usage(match &Vec::from_iter(items.iter().filter(matches))[..] {
@@ -95,12 +104,13 @@ pub(super) fn run(broker: &Broker, args: &TrashArgs) -> Result<(), ManageError> 
             let text = table!(items, |item| {
                 "id" => item.id,
                 "vhost" => item.vhost,
-                "queue" => item.queue,
+                "kind" => item.kind,
+                "name" => item.queue,
                 "operation" => item.operation,
                 "messages" => item.messages,
                 "user" => item.user,
                 "time" => time_text(item.timestamp),
-                "expires" => relative_time(item.expires_at),
+                "expires" => item.expires_at.map_or_else(|| "never".to_owned(), relative_time),
             });
             broker.show(&Reply { body: (), json: json!(items) }, &text);
         }
@@ -109,8 +119,8 @@ pub(super) fn run(broker: &Broker, args: &TrashArgs) -> Result<(), ManageError> 
         }
         TrashCommand::Delete { selection, confirm } => {
             let item = selection.find(&items, vhost)?;
-            let what =
-                format!("{} of queue '{}'", counted(item.messages, "message"), cell(&item.queue));
+            let messages = counted(item.messages, "message");
+            let what = format!("{messages} of {} '{}'", item.kind.noun(), cell(&item.queue));
             confirm.ask(broker, &format!("Permanently delete {what}"))?;
             broker.delete(&format!("{PATH}/{}", item.id))?;
             say(&format!("deleted {what}"));
@@ -136,7 +146,7 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<String>) -> Result<(), 
     let declares = to.is_none() && item.operation == TrashOperation::Delete;
     let path = format!("{PATH}/{}/restore", item.id);
     let Reply { body, mut json } =
-        broker.post_for::<TrashRestore>(&path, &RestoreFromTrash { to })?;
+        broker.post_for::<TrashRestore>(&path, &RestoreFromTrash { to: to.clone() })?;
     for one in &body.left_out {
         complain(&printable(&format!(
             "warning: {} was not restored: {}",
@@ -144,16 +154,20 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<String>) -> Result<(), 
             one.reason
         )));
     }
-    let job =
-        jobs::wait(broker, Reply { body: body.job, json: json[field!(TrashRestore, job)].take() })?;
-    json[field!(TrashRestore, job)] = job.json.clone();
-    let (messages, queue) = (counted(job.progress.done, "message"), cell(&job.task.to));
-    let text = match declares {
-        true => format!("restored queue {queue} with {messages}"),
-        false => format!("restored {messages} to queue {queue}"),
+    let job = body.job.map(|body| Reply { body, json: json[field!(TrashRestore, job)].take() });
+    let job = job.map(|job| jobs::wait(broker, job)).transpose()?;
+    if let Some(job) = &job {
+        json[field!(TrashRestore, job)] = job.json.clone();
+    }
+    let messages = body.messages + job.as_ref().map_or(0, |job| job.progress.done);
+    let (messages, name) = (counted(messages, "message"), cell(to.as_ref().unwrap_or(&item.queue)));
+    let text = match job {
+        _ if declares => format!("restored {} {name} with {messages}", item.kind.noun()),
+        Some(_) => format!("restored {messages} to queue {name}"),
+        None => format!("restored {messages} to stream {name}"),
     };
     broker.show(&Reply { body: (), json }, &text);
-    jobs::outcome(&job, "restore")
+    job.map_or(Ok(()), |job| jobs::outcome(&job, "restore"))
         .inspect_err(|_| complain(&"note: the other messages stay in the trash"))
 }
 
@@ -179,19 +193,91 @@ impl Permanent {
         queue_path: &str,
         operation: TrashOperation,
     ) -> Undo {
+        self.preview(broker, &format!("{queue_path}/trash-preview?operation={}", cell(&operation)))
+    }
+
+    fn preview(&self, broker: &Broker, path: &str) -> Undo {
         if self.permanent {
             return Undo::Unwanted;
         }
+        broker.get(path).map_or(Undo::Unknown, |preview| Undo::Previewed(preview.body))
+    }
+
+    /// The path of a request for which no preview has promised anything.
+    pub(crate) fn path(&self, path: &str) -> String {
+        with_query(path, self.permanent.then_some(PERMANENT))
+    }
+}
+
+// The options of a command that deletes messages. A doc comment would become its help.
+#[derive(Debug, Args)]
+pub struct Deletion {
+    #[command(flatten)]
+    pub(crate) permanent: Permanent,
+    #[command(flatten)]
+    pub(crate) confirm: Confirm,
+}
+
+impl Deletion {
+    /// Asks, deletes the object at `path`, and says how to undo that. `contents` ends the question.
+    pub(crate) fn run(
+        &self,
+        broker: &Broker,
+        (kind, vhost, name): (TrashKind, Option<&str>, &str),
+        contents: &str,
+        (path, count): (&str, Option<u64>),
+    ) -> Result<(), ManageError> {
+        use TrashKind::{DataStream, DeliveryStream, Exchange, Stream, Vhost};
+        let host = segment(if kind == Vhost { name } else { vhost.unwrap_or("/") });
         let preview =
-            broker.get(&format!("{queue_path}/trash-preview?operation={}", cell(&operation)));
-        preview.map_or(Undo::Unknown, |preview| Undo::Previewed(preview.body))
+            format!("/api/trash-preview/{host}?kind={}&name={}", cell(&kind), segment(name));
+        let undo = self.permanent.preview(broker, &preview);
+        let has_messages = matches!(&undo, Undo::Previewed(it) if it.messages > 0);
+        // Most exchanges hold nothing.
+        if kind != Exchange || has_messages {
+            let question = format!("{} {} '{name}' with {contents}", undo.verb(), kind.noun());
+            self.confirm.ask(broker, &question)?;
+        }
+        let path = with_query(path, Some(undo.query()).filter(|query| !query.is_empty()));
+        match kind {
+            // The broker can compare the loss of these with what was confirmed.
+            Stream | DataStream | DeliveryStream | Exchange | Vhost => {
+                self.confirm.delete(broker, &path, count)?
+            }
+            _ => broker.delete(&path)?,
+        }
+        if has_messages {
+            undo.report(name, vhost);
+        }
+        Ok(())
+    }
+
+    /// Asks before messages are deleted that the trash cannot keep, and returns the request's path. A
+    /// script that has not said that it means it is refused by the broker.
+    pub(crate) fn erase(
+        &self,
+        broker: &Broker,
+        question: &str,
+        path: &str,
+    ) -> Result<String, ManageError> {
+        self.confirm.ask(broker, question)?;
+        Ok(with_query(
+            path,
+            (self.permanent.permanent || self.confirm.is_given()).then_some(PERMANENT),
+        ))
     }
 }
 
 impl Undo {
     pub(crate) fn verb(&self) -> &'static str {
         match self {
-            Undo::Previewed(TrashPreview { kept: true, transient_messages: 0, .. }) => "Delete",
+            Undo::Previewed(TrashPreview {
+                kept: true,
+                transient_messages: 0,
+                retained_messages: 0,
+                ..
+            })
+            | Undo::Previewed(TrashPreview { messages: 0, retained_messages: 0, .. }) => "Delete",
             _ => "Permanently delete",
         }
     }
@@ -199,8 +285,10 @@ impl Undo {
     /// The request fails rather than break a promise of the preview.
     pub(crate) fn query(&self) -> &'static str {
         match self {
-            Undo::Unwanted => "permanent=true",
-            Undo::Previewed(TrashPreview { kept: true, .. }) => "permanent=false",
+            Undo::Unwanted => PERMANENT,
+            Undo::Previewed(TrashPreview { kept: true, retained_messages: 0, .. }) => {
+                "permanent=false"
+            }
             Undo::Previewed(_) | Undo::Unknown => "",
         }
     }

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use isthmus_api::cluster::{ClusterName, SetClusterName};
 use isthmus_api::common::Object;
+use isthmus_api::trash::TrashKind;
 use isthmus_api::users::TagList;
 use isthmus_api::users::User;
 use isthmus_api::vhosts::{PutVhost, Vhost};
@@ -11,7 +12,8 @@ use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::GUEST;
 use crate::api_client::segment;
-use crate::confirm::{Confirm, counted};
+use crate::confirm::counted;
+use crate::trash::Deletion;
 
 #[derive(Debug, Args)]
 pub struct VhostsArgs {
@@ -54,7 +56,7 @@ enum VhostsCommand {
         /// The name
         name: String,
         #[command(flatten)]
-        confirm: Confirm,
+        deletion: Deletion,
     },
     /// Enable deletion protection
     Protect {
@@ -120,11 +122,15 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
             if is_update { broker.update(&path(name), &body) } else { put(broker, name, &body) }?;
             say(&format!("virtual host {name} {}", if is_update { "updated" } else { "declared" }));
         }
-        Some(VhostsCommand::Delete { name, confirm }) => {
+        Some(VhostsCommand::Delete { name, deletion }) => {
             let count = broker.get::<Vhost>(&path(name))?.messages;
             let messages = counted(count, "message");
-            confirm.ask(broker, &format!("Delete virtual host '{name}' with {messages}"))?;
-            confirm.delete(broker, &path(name), Some(count))?;
+            deletion.run(
+                broker,
+                (TrashKind::Vhost, None, name),
+                &messages,
+                (&path(name), Some(count)),
+            )?;
             say(&format!("virtual host {name} deleted"));
         }
         Some(VhostsCommand::Protect { name }) => {

@@ -196,9 +196,7 @@ fn configuration_options_may_come_before_or_after_the_command() {
 fn commands_that_delete_messages_ask_first() {
     let without_messages = [
         "access-keys",
-        "bindings",
         "contexts",
-        "exchanges",
         "iam",
         "limits",
         "permissions",

@@ -27,11 +27,19 @@ settings! {
 
 settings! {
     struct Trash in "trash" {
-        /// How long a queue that was purged or deleted through the management API can be restored;
-        /// "0s" disables the trash.
+        /// How long the messages that the management API has purged, deleted or cut off can be
+        /// restored; "0s" disables the trash. What the broker itself has put there expires only if this
+        /// differs from the default.
         retention: TimeSpan = "1h", range("0s"..="30d");
-        /// The size of all kept messages. The oldest are deleted first, and earlier if disk space is low.
+        /// The size of those messages. The oldest are deleted first, and earlier if disk space is low.
         bytes_max: ByteSize = "4 GiB", range("1 KiB"..="1024 GiB");
+    }
+}
+
+impl Trash {
+    /// The example configuration repeats the default, and a copy of it asks for nothing.
+    pub(crate) fn has_own_retention(&self) -> bool {
+        self.retention != Trash::default().retention
     }
 }
 

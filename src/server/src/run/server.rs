@@ -129,8 +129,11 @@ impl Server {
         management.set_broker(&broker);
         leader_services.start(audit_log_writer);
         let api = || Arc::clone(&management.api);
-        let trash =
-            TrashLimits { retention: config.trash.retention.0, bytes: config.trash.bytes_max.0 };
+        let trash = TrashLimits {
+            retention: config.trash.retention.0,
+            is_retention_set: config.trash.has_own_retention(),
+            bytes: config.trash.bytes_max.0,
+        };
         leader_services.start(api().trash_keeper(trash));
         leader_services.start(api().backup_scheduler(resources.backup_s3));
         leader_services.start(api().alert_publisher());

@@ -164,7 +164,7 @@ def test_a_full_queue_pauses_deliveries_and_drops_nothing(
     code, screen = Cli(broker, tmp_path).on_terminal(purge, "n")
     assert code != 0 and "only copy. Delete 2 error records" in screen
     assert stream.status(broker)["error_queue"]["records"] == 2
-    assert "only copy" not in operator.cli(*purge.split())
+    assert "only copy" not in operator.cli(*purge.split(), "--permanent")
     settled(broker, stream, 0, delivered=1, purged=2)
     assert "is empty" in operator.cli("delivery-streams", "errors", stream.name)
     audited = str(operator.get("activity"))
@@ -217,7 +217,7 @@ def test_error_records_need_the_rights_to_their_source(broker: Broker) -> None:
     for configure, read, is_allowed in cases:
         rights = {"configure": configure, "write": "", "read": read}
         operator.api("PUT", f"permissions/%2F/{user.split(':')[0]}", rights)
-        for method, end in (("GET", ""), ("POST", "/redrive"), ("DELETE", "")):
+        for method, end in (("GET", ""), ("POST", "/redrive"), ("DELETE", "?permanent=true")):
             status, text = operator.request(method, f"api/{path}{end}", user=user)
             assert status in ((200, 204) if is_allowed else (401, 403)), (rights, method, text)
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_broker::Client;
 use isthmus_firehose::{ErrorQueue, QueuedRecord, Record};
-use isthmus_model::internal::SERVICE_STREAM_PREFIX;
+use isthmus_model::internal::firehose_errors;
 use isthmus_model::shards::Shard;
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_model::{
@@ -38,10 +38,6 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 pub(super) const FULL: &str = "the error queue is full; redrive or purge it, or raise \
                                aws.firehose.error_queue_bytes";
 
-fn stream_names(name: &str) -> [Arc<str>; 2] {
-    [0, 1].map(|slot| format!("{SERVICE_STREAM_PREFIX}firehose-errors.{slot}.{name}").into())
-}
-
 /// An error queue at one moment.
 #[derive(Clone, Default)]
 pub(in crate::firehose) struct ErrorStreams {
@@ -57,7 +53,7 @@ impl ErrorStreams {
         let key = key.clone();
         let found = shared.broker.inspect(move |leader| {
             let mut streams = ErrorStreams::default();
-            for stream in stream_names(&key.name) {
+            for stream in firehose_errors(&key.name) {
                 let queue = leader.dispatcher().topology().queue(&key.vhost, &stream);
                 let Ok(id) = queue.map(|queue| queue.id) else { continue };
                 let number = REDRIVE_SHARD | id.0 as u32;
@@ -166,7 +162,7 @@ impl Writer {
             Some(open) if open.bytes_kept() >= bytes_max => return Err(invalid(FULL)),
             Some(open) => Arc::clone(&open.stream),
             None => {
-                let [first, second] = stream_names(&key.name);
+                let [first, second] = firehose_errors(&key.name);
                 let name = if streams.all().any(|it| it.stream == first) { second } else { first };
                 let change = TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&name)));
                 client.ask(|token| Command::Topology { token, change }).await?;

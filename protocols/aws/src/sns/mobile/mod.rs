@@ -53,7 +53,7 @@ use crate::common::error::Error;
 use crate::common::shared::Shared;
 
 /// What the names of the outboxes of direct publishes, and of the capture queues, begin with.
-pub(super) const QUEUE_PREFIX: &str = "amq.sns.mobile.";
+pub(super) const QUEUE_PREFIX: &str = isthmus_model::internal::SNS_MOBILE_PREFIX;
 
 /// Items of a list in one response.
 const PAGE: usize = 100;

@@ -277,6 +277,7 @@ fn fact() -> impl Strategy<Value = Fact> {
             len,
             to
         }),
+        (id(), id()).prop_map(|(from, to)| Fact::CopyStream { from, to }),
         (id(), number()).prop_map(|(queue, below)| Fact::Watermark { queue, below }),
         (id(), stream_change().prop_map(Box::new))
             .prop_map(|(queue, change)| Fact::Stream { queue, change }),

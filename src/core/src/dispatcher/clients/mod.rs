@@ -10,6 +10,7 @@ mod held_queues;
 mod lifecycle;
 mod notes;
 mod owners;
+mod restore;
 mod shares;
 mod status;
 

@@ -289,6 +289,7 @@ impl Dispatcher {
             }
             Command::Manage { token, op } => self.manage(ledger, id, token, op),
         }
+        self.capture_changed_limits(ledger);
         self.clean_up_deleted_queues();
     }
 
@@ -300,6 +301,7 @@ impl Dispatcher {
                 let result = self.declarations().use_trash(id, record);
                 self.sessions.answer(&mut self.turn, id, token, result);
             }
+            ManageOp::Trash(op) => self.manage_trash(ledger, id, token, op),
             ManageOp::OpenParking { queue } => {
                 let result = self.open_parking(ledger, id, &queue);
                 self.sessions.answer_committed(&mut self.turn, id, token, result);

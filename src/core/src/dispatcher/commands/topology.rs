@@ -202,6 +202,7 @@ impl Dispatcher {
         if self.queues.change_attributes(&mut self.turn, id, changes) {
             self.consumer_manager().update_choosing(id);
         }
+        self.queues.reconfigured.push(id);
         waiting.into_iter().for_each(|key| self.consumer_manager().queue_for_turn(key));
         Ok(Reply::Ok)
     }

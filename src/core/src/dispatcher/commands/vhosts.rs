@@ -9,6 +9,7 @@ use isthmus_model::{
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+use crate::dispatcher::queues::Queue;
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::{Definition, DefinitionChange};
 
@@ -58,7 +59,8 @@ impl Dispatcher {
     ) {
         let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
         while let Some(id) = deletion.queues.pop() {
-            if self.queues.get(id).is_some_and(|queue| queue.vhost == deletion.name) {
+            let is_own = self.queues.get(id).is_some_and(|queue| queue.vhost == deletion.name);
+            if is_own && !self.catalog.is_capture(id) {
                 if !all_at_once && self.topology_editor().begin_deletion(id) {
                     deletion.queues.push(id);
                 } else {
@@ -92,10 +94,17 @@ impl Dispatcher {
 
     /// Deletes a virtual host and what is left in it; returns whether it existed.
     fn remove_vhost(&mut self, name: &Arc<str>) -> bool {
+        if !self.catalog.has_vhost(name) {
+            return false;
+        }
         let left = self.catalog.topology().all_queues(name).unwrap_or_default();
-        for id in left.into_iter().map(|queue| queue.id).collect::<Vec<_>>() {
+        let mut left = Vec::from_iter(left.into_iter().map(|queue| queue.id));
+        // A capture must outlast what it covers.
+        left.sort_by_key(|id| self.catalog.is_capture(*id));
+        for id in left {
             // An unfinished deletion must not add to the trash of this virtual host.
-            if let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.rare().is_some()) {
+            let is_marked = |queue: &&mut Queue| queue.rare().is_some() && !queue.is_trash();
+            if let Some(queue) = self.queues.get_mut(id).filter(is_marked) {
                 queue.rare_mut().trash_record = None;
             }
             self.topology_editor().remove_queue(id);

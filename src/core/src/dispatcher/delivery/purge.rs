@@ -9,6 +9,7 @@ use crate::Ledger;
 use crate::dispatcher::queues::{Exit, Removal};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::NewItem;
+use crate::trash_record::IS_LOST;
 
 const PURGED: Exit = Exit::Discarded(DiscardReason::Purged);
 
@@ -44,7 +45,13 @@ impl Deliverer<'_> {
             Ok((queue, _)) => {
                 let end = self.queues.get(queue).map_or(0, |queue| queue.next);
                 let (count, has_waited) = (0, false);
-                let (record, trash) = (self.catalog.take_trash_record(session), None);
+                let (mut record, trash) = (self.catalog.take_trash_record(session), None);
+                let mut declarations = self.declarations();
+                // An earlier cut must not keep what is purged permanently.
+                match record.take_if(|it| takes_all || it.get(IS_LOST).is_some()) {
+                    Some(record) => declarations.topology_editor().begin_cut(queue, record),
+                    None => declarations.topology_editor().end_cut(queue),
+                }
                 let purge = PurgeProgress {
                     token,
                     queue,
@@ -171,6 +178,7 @@ impl Deliverer<'_> {
     /// `facts` is how many the next entry had before the last step.
     fn finish_purge(&mut self, session: SessionId, purge: &PurgeProgress, facts: usize) {
         let PurgeProgress { token, queue, count, .. } = *purge;
+        self.declarations().topology_editor().end_cut(queue);
         if let Some(queue) = self.queues.get(queue) {
             let is_logged = self.turn.proposals.facts_len() > facts;
             self.catalog.report_purge(self.turn, session, (queue, count), is_logged);

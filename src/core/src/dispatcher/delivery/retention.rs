@@ -23,7 +23,7 @@ const PARKING_PAUSE: Duration = Duration::from_millis(100);
 /// How long the messages of a queue are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
-    ms: u64,
+    pub(crate) ms: u64,
     /// When they are next looked at, in log time.
     next_at: Time,
     /// Where that goes on if it was begun: what lies before is deleted, though the log may not say

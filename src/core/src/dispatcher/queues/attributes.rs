@@ -38,6 +38,12 @@ pub(crate) fn is_dying(set: &Table) -> bool {
     set.get(DYING).is_some()
 }
 
+/// The attributes of a deleted queue, without those that its deletion has added.
+pub(crate) fn without_deletion(mut set: Table) -> Table {
+    set.0.retain(|(name, _)| name != DYING && name != TRASH_RECORD);
+    set
+}
+
 fn number(set: &Table, name: &str) -> Option<u64> {
     set.get(name).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok())
 }

@@ -32,6 +32,8 @@ pub(crate) enum QueueEffect {
     Trimmed { queue: QueueId },
     /// An item of the trash has all its messages.
     Trashed { queue: QueueId },
+    /// An item of the trash has become the messages of a queue below `end`.
+    Restored { queue: QueueId, end: Sequence, messages: u64 },
     /// The ledger has these annotations of a message.
     Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
 }
@@ -79,7 +81,19 @@ impl Queues {
             }
             QueueEffect::Trashed { queue } => {
                 if let Some((trash, stored)) = self.table.get_mut(&queue).zip(ledger.queue(queue)) {
+                    // A term that began while the item was open has recovered a part of it.
+                    (trash.ready, trash.ready_bytes) = Default::default();
                     trash.recover(stored);
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::Restored { queue, end, messages } => {
+                if let Some((q, stored)) = self.table.get_mut(&queue).zip(ledger.queue(queue)) {
+                    q.pending -= messages;
+                    if q.stream().is_none() {
+                        q.recover_below(stored, end);
+                        q.note_age(isthmus_model::Time(0));
+                    }
                     self.mark_dirty(queue);
                 }
             }

@@ -46,6 +46,9 @@ impl Queues {
     pub(crate) fn remove_messages(&mut self, turn: &mut Turn, stats: &mut Stats, removal: Removal) {
         let Removal { queue: id, first, len, exit, is_logged } = removal;
         let Some(queue) = self.table.get_mut(&id) else { return };
+        if queue.cut().is_some() {
+            queue.keep_cut_off(turn, stats, removal);
+        }
         stats.count_exit(queue, exit, len);
         #[cfg(test)]
         stats.removals.push(removal);

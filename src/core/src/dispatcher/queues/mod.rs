@@ -10,6 +10,7 @@ mod attributes;
 mod browsing;
 mod checkouts;
 mod cursors;
+mod cut;
 mod delivery_delay;
 mod effects;
 mod exit;
@@ -56,10 +57,12 @@ use crate::groups::Groups;
 
 pub(crate) use self::annotations::bytes_within_limits;
 pub use self::attributes::PAUSED;
-pub(crate) use self::attributes::{TRASH_RECORD, check_attributes};
+pub(crate) use self::attributes::{TRASH_RECORD, check_attributes, without_deletion};
 pub use self::browsing::SEARCHES;
 pub(crate) use self::browsing::{Next, is_search};
 pub(crate) use self::checkouts::{Checkout, Holder};
+pub use self::cut::CUT_IDLE_TIME;
+pub(crate) use self::cut::Cut;
 pub(crate) use self::delivery_delay::{DelayChange, delay_lease};
 pub(crate) use self::effects::QueueEffect;
 pub(crate) use self::exit::{Exit, Removal};
@@ -86,6 +89,8 @@ pub(crate) struct Queues {
     reading_keys: BTreeSet<QueueId>,
     annotating: Annotating,
     parking: Parking,
+    /// Queues whose limits may have changed in this step.
+    pub(crate) reconfigured: Vec<QueueId>,
     pub(crate) pages: Pages,
 }
 
@@ -99,6 +104,7 @@ impl Queues {
             reading_keys: BTreeSet::new(),
             annotating: Annotating::default(),
             parking: Parking::default(),
+            reconfigured: Vec::new(),
             pages: Pages::new(page_bytes_max),
         }
     }

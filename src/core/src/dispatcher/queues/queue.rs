@@ -198,6 +198,8 @@ pub(crate) struct RareState {
     /// The record of that item. In any other queue, the record of the item that it becomes when its
     /// deletion is complete.
     pub(crate) trash_record: Option<Arc<Table>>,
+    /// If the trash gets what its limits discard.
+    pub(crate) cut: Option<super::Cut>,
     /// Whether it is in the log although it is not durable.
     pub(super) was_handed_over: bool,
     /// The item of the trash that gets its messages when the term ends.
@@ -292,7 +294,12 @@ impl Queue {
         if let Some(stream) = self.stream_mut() {
             return stream.recover(held);
         }
-        for part in held.runs.iter() {
+        self.recover_below(held, Sequence::MAX);
+    }
+
+    /// Takes over the stored messages below `end`.
+    pub(super) fn recover_below(&mut self, held: &QueueLedger, end: Sequence) {
+        for part in held.runs.iter().take_while(|part| part.first() < end) {
             self.note_ttl(part);
             if !held.leases.is_empty() {
                 self.recover_leased(held, part);

@@ -102,7 +102,9 @@ impl StreamManager<'_> {
                 log_change(self.turn, id, StreamChange::Layout(layout));
             }
         }
-        self.enforce_retention(ledger, held);
+        if self.queues.get(id).is_some_and(|queue| !queue.is_trash()) {
+            self.enforce_retention(ledger, held);
+        }
         while let Some(key) = self.queues.get_mut(id).and_then(|queue| queue.turns.pop()) {
             self.consumers[key].has_turn = false;
             while !self.turn.is_budget_spent() && self.step(ledger, held, key) {}

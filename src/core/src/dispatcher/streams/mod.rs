@@ -108,10 +108,15 @@ impl Stream {
     /// Takes over what the ledger holds, at the beginning of a term.
     pub(crate) fn recover(&mut self, queue: &QueueLedger) {
         let Some(held) = queue.stream.as_deref() else { return };
+        self.take_state(held);
+        self.follow(queue, held);
+    }
+
+    /// Takes over all of a stored stream but its messages.
+    pub(crate) fn take_state(&mut self, held: &StreamLedger) {
         (self.layout, self.control) = (held.layout, held.control);
         self.options.age_ms_max = held.control.age_ms_max.or(self.options.age_ms_max);
         (self.offsets, self.publishers) = (held.offsets.clone(), held.publishers.clone());
-        self.follow(queue, held);
     }
 
     fn follow(&mut self, queue: &QueueLedger, held: &StreamLedger) {
@@ -175,8 +180,10 @@ impl Queues {
         let Some(stream) = queue.stream_mut().filter(|stream| stream.control != control) else {
             return;
         };
+        let has_new_retention = stream.control.age_ms_max != control.age_ms_max;
         stream.control = control;
         queue.set_policies(queue.policies().clone());
+        self.reconfigured.extend(has_new_retention.then_some(id));
         log_change(turn, id, StreamChange::Control(control));
         if control.is_closed {
             // Its readers reach the end once this is committed.

@@ -24,6 +24,10 @@ const SLACK: u64 = 32;
 const SLACK_MS_MIN: u64 = 1000;
 const SLACK_MS_MAX: u64 = 600_000;
 
+fn slack_ms(age_ms: u64) -> u64 {
+    (age_ms / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX)
+}
+
 /// How long a message stays even in a stream that is too large, so that consumers at its end get it.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -134,6 +138,16 @@ impl Stream {
         }
     }
 
+    /// Whether a trim is due.
+    pub(crate) fn exceeds_retention(&self, held: &crate::stream::StreamLedger, now: Time) -> bool {
+        let StreamOptions { bytes_max, age_ms_max, .. } = self.options;
+        let is_too_old =
+            |age: u64| age.saturating_add(held.first_ms + slack_ms(age)) <= now.as_millis();
+        self.first < self.next.min(self.trim_limit())
+            && (bytes_max.is_some_and(|max| self.bytes > max + max / SLACK)
+                || age_ms_max.is_some_and(is_too_old))
+    }
+
     /// A trim is committed.
     pub(crate) fn end_trim(&mut self) {
         self.trimming = Trimming::Idle;
@@ -161,7 +175,7 @@ impl StreamManager<'_> {
         let (due, bytes, limit) = match (stream.trimming, options.age_ms_max) {
             (Trimming::Waiting { until, bytes }, _) => (until, bytes, size_limit),
             (Trimming::Idle, Some(age)) if stream.first < stream.next.min(age_limit) => {
-                let slack = (age / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX);
+                let slack = slack_ms(age);
                 let first_ms = held.stream.first_ms.max(jumped_ms);
                 (Time::from_millis(age.saturating_add(first_ms + slack)), 0, age_limit)
             }
@@ -203,6 +217,14 @@ impl StreamManager<'_> {
                 // A segment may still hold trimmed messages, and the search may end among them.
                 let first = first.max(held.stream.first);
                 let first_ms = first_ms.max(held.stream.first_ms);
+                if let Some(queue) = self.queues.get_mut(held.id) {
+                    queue.note_trim(
+                        self.turn,
+                        self.stats,
+                        held.stream.first.sequence,
+                        first.sequence,
+                    );
+                }
                 log_change(self.turn, held.id, StreamChange::Trim { first, first_ms });
                 self.turn.proposals.after_next(QueueEffect::Trimmed { queue: held.id });
             }

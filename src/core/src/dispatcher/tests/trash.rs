@@ -1,6 +1,7 @@
 //! Purges and deletions that keep their messages in the trash.
 
-use isthmus_model::{ExchangeKind, ManageOp, Outcome, Transfer};
+use isthmus_model::trash::{Captured, TrashOp};
+use isthmus_model::{ExchangeKind, ManageOp, Outcome, Table, Transfer};
 
 use super::rig::*;
 
@@ -140,4 +141,28 @@ fn the_trash_is_deleted_with_its_virtual_host() {
     rig.delete_vhost("anna", VHOST);
     rig.run();
     assert!(kept(&rig).is_empty() && rig.ledger.unpaged_bytes() == 0);
+}
+
+fn capture(rig: &mut Rig, captured: Captured) {
+    let op = TrashOp::Capture { vhost: VHOST.into(), captured, record: Table::default() };
+    rig.manage("anna", ManageOp::Trash(op));
+    rig.run();
+}
+
+#[test]
+fn the_next_leader_continues_a_capture() {
+    let mut rig = filled(vec![durable("q", "a"), durable("q", "b")]);
+    let deleted = vec![rig.find_status("q").expect("declared").id];
+    capture(&mut rig, Captured::Queues { deleted, drained: Vec::new() });
+    rig.page_out(1000, 0, |_, _| false);
+    rig.crash();
+    rig.open("service");
+    rig.delete("service", "q");
+    rig.run();
+    assert_eq!(kept(&rig), [0, 2], "the capture, and what it has kept");
+    let item = rig.dispatcher.trash(&rig.ledger)[1].id;
+    rig.manage("service", ManageOp::Trash(TrashOp::Restore { item, to: None }));
+    rig.run();
+    assert_eq!(kept(&rig), [0]);
+    assert_eq!(rig.drain("q"), ["a", "b"]);
 }

@@ -38,7 +38,9 @@ impl TopologyEditor<'_> {
         self.routing.forget_queue(id);
         self.turn.budget.add_steps(DELETION_STEPS);
         // The messages of the trash were counted when they were put there.
-        if !self.catalog.trash.remove(&id) {
+        if self.catalog.trash.remove(&id) {
+            self.forget_item(&queue);
+        } else {
             self.stats.counters.queues_deleted += 1;
             self.stats.count_deleted(&queue);
             self.trash_deleted(&mut queue);

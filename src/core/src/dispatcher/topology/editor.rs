@@ -27,7 +27,7 @@ pub(super) fn holding_queue_of(exchange: &str, durable: bool) -> QueueDef {
 impl TopologyEditor<'_> {
     /// Takes over the ledger's queues and policies, at the beginning of a term.
     pub(crate) fn recover(&mut self, ledger: &Ledger) {
-        for vhost in ledger.topology().vhosts() {
+        for vhost in ledger.topology().stored_vhosts() {
             let entries = ledger.topology().all_queues_by_id(vhost).unwrap_or_default();
             self.queues.reserve(entries.len());
             for entry in entries {
@@ -41,6 +41,9 @@ impl TopologyEditor<'_> {
                 self.catalog.serve_once_matched(self.turn, self.queues, vhost, id);
                 self.stats.update_queue(self.turn, self.queues, id);
             }
+        }
+        for item in self.catalog.trash.clone() {
+            self.continue_capture(item);
         }
         self.recover_shards(ledger);
         self.catalog.apply_all_policies(self.turn, self.queues, ledger);

@@ -25,6 +25,7 @@ mod virtual_topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use isthmus_model::trash::TRASH_VHOST;
 use isthmus_model::{CommandError, QueueId, SessionId, SharedOptions, Table};
 
 use self::policies::PolicyRound;
@@ -79,6 +80,8 @@ pub(crate) struct Catalog {
     changes: Vec<DefinitionChange>,
     /// The items of the trash.
     trash: BTreeSet<QueueId>,
+    /// The captures, by the items that stand for them.
+    captures: BTreeMap<QueueId, trash::Capture>,
     /// Items that still lack these transient messages of a deleted queue.
     filling: VecDeque<(NewItem, Box<RunMap>)>,
     /// The sessions whose next purge or deletion uses the trash.
@@ -125,6 +128,7 @@ impl Catalog {
             removed_in_steps: BTreeMap::new(),
             changes: Vec::new(),
             trash: BTreeSet::new(),
+            captures: BTreeMap::new(),
             filling: VecDeque::new(),
             trash_records: BTreeMap::new(),
         }
@@ -166,7 +170,7 @@ impl Catalog {
 
     /// See [`crate::Dispatcher::has_vhost`].
     pub(crate) fn has_vhost(&self, name: &str) -> bool {
-        self.topology.exchange(name, "").is_ok()
+        name != TRASH_VHOST && self.topology.exchange(name, "").is_ok()
     }
 
     /// See [`crate::Dispatcher::topology`].

@@ -313,6 +313,7 @@ impl Catalog {
         queues.configure_deduplication(turn, id);
         // Messages beyond a new limit are dropped at once.
         if !queues.get(id).is_some_and(Queue::is_blank) {
+            queues.reconfigured.push(id);
             queues.mark_dirty(id);
         }
     }

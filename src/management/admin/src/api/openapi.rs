@@ -11,9 +11,13 @@ use serde_json::{Map, Value, json};
 use super::routes::{self, Route};
 use super::view::spawn_blocking;
 use super::{ApiError, ApiState};
+use crate::resources::trash::Rule;
 
 /// The field with the tag that a user needs.
 pub(super) const TAG_FIELD: &str = "x-user-tag";
+
+/// The field that says what a route does to stored messages.
+const MESSAGES_FIELD: &str = "x-stored-messages";
 
 /// The suffix of a request's schema, if responses use the same type with other required fields.
 const INPUT: &str = "Input";
@@ -86,6 +90,16 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     if let Some(schema) = (signature.response)(&mut schemas.responses) {
         let media = if section == "trace" { "application/x-ndjson" } else { "application/json" };
         operation["responses"]["2XX"]["content"] = json!({ media: { "schema": schema } });
+    }
+    if route.method != "get" {
+        operation[MESSAGES_FIELD] = route.rule.label().into();
+    }
+    if route.rule != Rule::Harmless {
+        let about =
+            "True deletes messages for good. False refuses what the trash could not restore.";
+        operation["parameters"] = json!([
+            { "name": "permanent", "in": "query", "description": about, "schema": { "type": "boolean" } },
+        ]);
     }
     match route.tag {
         Some(tag) => operation[TAG_FIELD] = tag.name().into(),

@@ -17,6 +17,7 @@ use super::signature::Signature;
 use super::{Api, ApiError, columns, conditions, findings, openapi, search};
 use crate::resources;
 use crate::resources::sns::topics;
+use crate::resources::trash;
 
 /// A row of a route table.
 pub(crate) struct Route {
@@ -26,6 +27,8 @@ pub(crate) struct Route {
     /// The tag that the user needs; `None` if no login is needed.
     pub(crate) tag: Option<Tag>,
     pub(crate) about: &'static str,
+    /// What it does to stored messages.
+    pub(crate) rule: trash::Rule,
     pub(crate) signature: fn() -> Signature,
     /// Registers the handler for the method.
     pub(crate) on: fn(Erased) -> MethodRouter<Arc<Api>>,
@@ -55,6 +58,7 @@ macro_rules! table {
             path: $path,
             tag: table!(@tag $tag),
             about: $about,
+            rule: $crate::resources::trash::Rule::of(concat!(stringify!($method), " ", $path)),
             signature: || $crate::api::signature::Described::signature(&$($handler)::+),
             on: axum::routing::$method,
             handler: $crate::api::routes::Erased(|request, api| {
@@ -84,7 +88,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Route> {
 /// The router of all tables.
 pub(super) fn router(api: &Arc<Api>) -> Router<Arc<Api>> {
     let routes = all().fold(Router::new(), |router, route| {
-        let mut handler = (route.on)(route.handler);
+        let mut handler = trash::enforce(api, route.rule, (route.on)(route.handler));
         if let Some(tag) = route.tag {
             handler = conditions::guard(api, route, handler);
             let needed = (Arc::clone(api), tag);

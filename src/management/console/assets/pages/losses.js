@@ -11,7 +11,7 @@ import { table } from '../ui/table.js'
 /** @type {Record<string, string>} */
 const KINDS = {
   queue: 'Queue', mqtt_client: 'MQTT client', subscription: 'SNS subscription', bridge: 'Bridge', query: 'Query',
-  delivery_stream: 'Delivery stream', others: 'Too many to name',
+  delivery_stream: 'Delivery stream', exchange: 'Exchange', vhost: 'Virtual host', others: 'Too many to name',
 }
 
 /** Rows that are drawn. The record can have thousands. */

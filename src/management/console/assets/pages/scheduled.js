@@ -61,7 +61,7 @@ function removeAll(vhost, destination) {
     title: 'Delete scheduled messages?', action: 'Delete all', isDangerous: true, done: 'Scheduled messages deleted.',
     content: [el('p', {}, `This deletes all scheduled messages ${destination && `for ${destination} `}in the virtual `,
       `host ${vhost}, where you may publish to their destination. This cannot be undone.`)],
-    requests: () => [{ method: 'DELETE', path: path`scheduled/${vhost}` + (destination && path`?destination=${destination}`) }],
+    requests: () => [{ method: 'DELETE', path: path`scheduled/${vhost}?permanent=true` + (destination && path`&destination=${destination}`) }],
   })
 }
 

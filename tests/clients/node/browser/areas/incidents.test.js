@@ -122,7 +122,8 @@ test('task: undo the deletion of a queue', async (t) => {
   await input('Type “refunds” to confirm').fill('refunds')
   await submit('Purge')
   await open(ui.page, 'queues/trash')
-  await sees('The trash is empty')
+  await sees('cut off by a limit')
+  assert.equal(await ui.page.locator('tbody tr', { hasText: 'refunds' }).count(), 0)
 })
 
 test('task: schedule backups', async (t) => {

@@ -375,7 +375,10 @@ impl World {
             ManageOp::PurgeAll { queue }
         };
         self.trace(&op);
-        self.may_use_trash(name);
+        // The item of the other purge stays open until the management API closes it.
+        if matches!(op, ManageOp::Purge { .. }) {
+            self.may_use_trash(name);
+        }
         self.purges.insert(self.rig.manage(name, op));
     }
 

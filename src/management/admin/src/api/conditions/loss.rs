@@ -37,6 +37,7 @@ pub(super) enum Change {
     PutPolicy,
     DeletePolicy,
     Import,
+    Retention,
     Delete(Deleted),
     Reported(Reported),
 }
@@ -72,6 +73,9 @@ impl Change {
                     Change::DeletePolicy
                 }
             }
+            ("put", "/api/queues/{vhost}/{name}" | "/api/queues/{vhost}/{name}/settings") => {
+                Change::Retention
+            }
             ("post", "/api/definitions" | "/api/definitions/{vhost}") => Change::Import,
             ("delete", reported::DATA_STREAM) => Change::Reported(Reported::DataStream),
             ("delete", reported::DELIVERY_STREAM) => Change::Reported(Reported::DeliveryStream),
@@ -103,6 +107,7 @@ impl Change {
             Change::Reported(reported) => {
                 return Ok(PolicyEffects::of(vec![reported.effect(api, parts, &body).await?]));
             }
+            Change::Retention => return retention(api, &caller, names(parts).await?, &body).await,
             Change::Import => {
                 let vhost = names::<Vec<String>>(parts).await?.pop();
                 let body = WithSchema(Request::from_parts(parts.clone(), body.into()), PhantomData);
@@ -121,6 +126,35 @@ impl Change {
         }
         policies::preview::effects(api, (SettingKey::of_vhost(kind, &vhost, &name), table)).await
     }
+}
+
+/// The messages that are older than the retention period in a queue's new attributes.
+async fn retention(
+    api: &Api,
+    caller: &Caller,
+    Named { vhost, name }: Named,
+    body: &[u8],
+) -> Result<PolicyEffects, ApiError> {
+    caller.must_see(api, &vhost).await?;
+    let given = &body::read::<serde_json::Value>(body)?["attributes"]["MessageRetentionPeriod"];
+    let seconds = given.as_u64().or_else(|| given.as_str()?.parse().ok());
+    // The handler refuses a shorter period.
+    let seconds = seconds.and_then(|it| u32::try_from(it).ok()).filter(|it| *it >= 60);
+    let found = api.inspect(move |leader| {
+        let queue = leader.dispatcher().topology().queue(&vhost, &name).ok();
+        let id = queue.filter(|queue| !queue.def.is_stream())?.id;
+        let age = std::time::Duration::from_secs(seconds?.into());
+        let (count, is_exact) = leader.dispatcher().older_than(leader.ledger(), id, age);
+        let (discarded, at_risk) = if is_exact { (count, 0) } else { (0, count) };
+        (count > 0).then(|| QueueEffect {
+            vhost,
+            name,
+            discarded,
+            at_risk,
+            ..QueueEffect::default()
+        })
+    });
+    Ok(PolicyEffects::of(Vec::from_iter(found.await?)))
 }
 
 impl Deleted {

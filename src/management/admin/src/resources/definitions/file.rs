@@ -203,7 +203,7 @@ impl Api {
         // The source decides who a name is, so a user that returns to it keeps its sessions.
         let (starts_links, adopts_sessions) = (file.starts_links(settings), is_mirrored);
         let definitions = Definitions { starts_links, adopts_sessions, ..self.definitions()? };
-        Ok(definitions.import(document, None).await?)
+        Ok(self.import_with_trash(definitions.import(document, None)).await??)
     }
 
     /// Removes what has disappeared from the source. An outgoing bridge goes into `document` instead,

@@ -69,6 +69,8 @@ fn description(reason: LossReason) -> &'static str {
             "SNS could not deliver them, and an earlier release did not park them."
         }
         LossReason::SnsDiscarded => "They were not delivered, and were discarded on request.",
+        LossReason::NotInTrash => "An operator deleted them, and the trash could not keep them.",
+        LossReason::TrashEvicted => "The trash had them, and the disk space was needed.",
         LossReason::DatabaseRollback => "The database lost them, and they cannot be reloaded.",
         LossReason::RedriveRollback => "The database lost them after a redrive.",
         LossReason::ReplayRollback => "The database lost a replay.",

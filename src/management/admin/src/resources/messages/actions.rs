@@ -75,12 +75,14 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
+    permanence: crate::resources::trash::Permanence,
     body: Unread<ActOnMessages>,
 ) -> Result<Either<Json<JobPreview>, (StatusCode, Json<JobStatus>)>, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     caller.admit_to_parked(&api, &client, &vhost, &queue).await?;
     let request: ActOnMessages = body.read().await.0?;
     let is_dry = request.dry_run;
+    let erases = request.action == MessageAction::Delete && request.sequences.is_none();
     streams::refuse(&api, &vhost, &queue, "acting on messages").await?;
     let name: Arc<str> = queue.into();
     let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
@@ -95,6 +97,9 @@ pub(super) async fn post(
     }
     if is_dry {
         return Ok(Either::Left(Json(operation.preview(&api, &client).await?)));
+    }
+    if erases {
+        permanence.must_erase()?;
     }
     if operation.action == MessageAction::Copy {
         publish::must_have_room(&api)?;
@@ -659,7 +664,8 @@ mod tests {
     }
 
     async fn act(world: &World, queue: &str, body: Value) -> Answer {
-        world.ask(Method::POST, &format!("queues/%2F/{queue}/messages/act"), &body).await
+        let path = format!("queues/%2F/{queue}/messages/act?permanent=true");
+        world.ask(Method::POST, &path, &body).await
     }
 
     fn bodies(answer: &Value) -> Vec<&str> {

@@ -23,7 +23,7 @@ use isthmus_api::field;
 use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
 use isthmus_api::trash::TrashOperation;
 use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
-use isthmus_broker::{PAUSED, Peer, QueueEntry, QueueStats, Unrestricted};
+use isthmus_broker::{Client, PAUSED, Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
@@ -54,8 +54,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/queues/{vhost}" management list_of_vhost "The queues of a virtual host";
     get    "/api/queues/{vhost}/{name}" management get "A queue";
     put    "/api/queues/{vhost}/{name}" management put "Declare a queue, with SQS attributes and tags; a new one whose name ends in .fifo is a FIFO queue";
-    delete "/api/queues/{vhost}/{name}" management delete "Delete a queue; `permanent=true` skips the trash, and `false` requires it";
-    delete "/api/queues/{vhost}/{name}/contents" management purge "Delete all ready messages of a queue; `permanent` as for the queue";
+    delete "/api/queues/{vhost}/{name}" management delete "Delete a queue or a stream";
+    delete "/api/queues/{vhost}/{name}/contents" management purge "Delete all ready messages of a queue";
     put    "/api/queues/{vhost}/{name}/pause" management pausing::pause "Pause a queue's deliveries; it still accepts messages";
     put    "/api/queues/{vhost}/{name}/resume" management pausing::resume "Resume a queue's deliveries";
     get    "/api/queues/{vhost}/{name}/history" management history::get "The last 10 minutes of a queue";
@@ -502,7 +502,7 @@ async fn delete(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(condition): Query<Condition>,
-    Query(permanence): Query<Permanence>,
+    permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     caller.admit_to_parked(&api, &client, &vhost, &name).await?;
@@ -521,22 +521,31 @@ async fn purge(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-    Query(permanence): Query<Permanence>,
+    permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     caller.admit_to_parked(&api, &client, &vhost, &name).await?;
+    // Clients cannot use an outbox.
+    let is_outbox = is_outbox(&api, &vhost, &name) && caller.is(Tag::Administrator);
+    let client = match is_outbox {
+        true => api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?,
+        false => client,
+    };
     api.use_trash((&caller, &client), (&vhost, &name), TrashOperation::Purge, permanence).await?;
-    if is_outbox(&api, &vhost, &name) && caller.is(Tag::Administrator) {
-        return purge_outbox(&api, &vhost, &name).await;
+    if is_outbox {
+        purge_outbox(&api, &client, &vhost, &name).await?;
+    } else {
+        let op = ManageOp::Purge { queue: name.as_str().into() };
+        client.ask(|token| Command::Manage { token, op }).await?;
     }
-    let op = ManageOp::Purge { queue: name.into() };
-    client.ask(|token| Command::Manage { token, op }).await?;
+    if permanence.is_permanent() {
+        api.erase_parked(&vhost, &name).await?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Clients cannot use an outbox, and its messages are hidden between retries.
-async fn purge_outbox(api: &Api, vhost: &str, name: &str) -> Result<StatusCode, ApiError> {
-    let client = api.broker()?.client(vhost.into(), Box::new(Unrestricted)).await?;
+/// The messages of an outbox are hidden between retries.
+async fn purge_outbox(api: &Api, client: &Client, vhost: &str, name: &str) -> Result<(), ApiError> {
     // The engine reports no changes of its own queues to the audit log.
     api.audit_intent(MESSAGES, vhost, name).await?;
     let op = ManageOp::PurgeAll { queue: name.into() };
@@ -547,7 +556,7 @@ async fn purge_outbox(api: &Api, vhost: &str, name: &str) -> Result<StatusCode, 
         change.messages = Some(count);
     }
     api.audit_change(change);
-    Ok(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
 /// Whether a queue is the outbox of an SNS subscription.

@@ -1,38 +1,47 @@
-//! The trash: purged and deleted queues that an administrator can restore (ADR 59).
+//! The trash: what was purged, deleted or cut off, and an administrator can restore (ADR 59).
 
 mod admission;
+mod captures;
 mod keeper;
 mod record;
+mod restore;
+mod routes;
+mod rule;
+mod subjects;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use isthmus_api::trash::{RestoreFromTrash, TrashItem, TrashOperation, TrashRestore};
+use isthmus_api::trash::TrashItem;
+use isthmus_broker::topology::{HOLDING_PREFIX, is_service_queue};
 use isthmus_broker::{Client, Unrestricted};
-use isthmus_contract::Command;
+use isthmus_contract::{Command, ManageOp};
 use isthmus_model::internal::parked_from;
-use isthmus_model::{Action as Access, CommandError, TopologyChange, Use};
+use isthmus_model::trash::TrashOp;
+use isthmus_model::{Action as Access, CommandError, QueueId, Reply, TopologyChange, Use};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::admission::Permanence;
 use self::record::Item;
-use crate::api::body::{Body, NoBody};
+pub(crate) use self::routes::Rule;
+pub(crate) use self::rule::{Permanence, enforce};
+use crate::api::body::NoBody;
 use crate::api::caller::Caller;
 use crate::api::routes::{Route, table};
 use crate::api::{Api, ApiError, ApiState};
 use crate::metrics::Page;
 use crate::resources::audit_log::{Action, Changed};
-use crate::resources::messages::actions;
 
 pub(super) const ROUTES: &[Route] = table! {
-    get    "/api/trash" administrator list "The purged and deleted queues that can be restored, newest first";
-    post   "/api/trash/{id}/restore" administrator restore "Restore a purged or deleted queue with its messages";
+    get    "/api/trash" administrator list "What was purged, deleted or cut off and can be restored, newest first";
+    post   "/api/trash/{id}/restore" administrator restore::post "Restore an item of the trash with its messages";
     delete "/api/trash/{id}" administrator delete "Delete an item of the trash permanently";
     get    "/api/queues/{vhost}/{name}/trash-preview" management admission::preview "Whether `?operation=purge` or `delete` could be undone";
+    get    "/api/trash-preview/{vhost}" management admission::preview_deletion "How many messages the object `?kind=&name=` holds, and whether its deletion could be undone";
 };
 
 /// The kind of an item in the audit log.
@@ -43,7 +52,9 @@ const AUDITED: &str = "trash_item";
 pub struct TrashLimits {
     /// Zero disables the trash.
     pub retention: Duration,
-    /// The size of all items.
+    /// Whether a user has set the retention. Only then does it end the broker's own items.
+    pub is_retention_set: bool,
+    /// The size of all items but those.
     pub bytes: u64,
 }
 
@@ -52,6 +63,10 @@ pub(crate) struct Trash {
     limits: OnceLock<TrashLimits>,
     /// Wakes the keeper.
     changed: Notify,
+    /// Held while items are deleted, or a restore begins.
+    turn: tokio::sync::Mutex<()>,
+    /// The captures whose requests are still running.
+    captures_in_use: Mutex<BTreeSet<QueueId>>,
     /// The messages and bytes that the keeper last saw.
     totals: Mutex<(u64, u64)>,
 }
@@ -69,39 +84,68 @@ impl Api {
             (leader.dispatcher().trash(leader.ledger()), leader.dispatcher().unix_time())
         });
         let (stored, now) = read.await?;
-        let mut items = Vec::from_iter(stored.into_iter().map(Item::read));
+        let mut items = Item::read_all(stored);
         for item in &mut items {
-            item.restored_ms = self.jobs.last_active_on(&item.stored.vhost, &item.stored.name);
+            item.restored_ms =
+                item.all().filter_map(|it| self.jobs.last_active_on(&it.vhost, &it.name)).max();
         }
         Ok((items, now.as_millis()))
     }
 
     async fn trash_item(&self, id: u64) -> Result<Item, ApiError> {
-        let found = self.trash_items().await?.0.into_iter().find(|item| item.stored.id.0 == id);
+        let found = self
+            .trash_items()
+            .await?
+            .0
+            .into_iter()
+            .find(|item| item.stored.id.0 == id && item.is_shown());
         let why =
             || format!("item {id} is not in the trash: it has expired, or was restored or deleted");
         found.ok_or_else(|| CommandError::NotFound(why()).into())
     }
 
     /// Users cannot reach the queues of the trash.
-    async fn trash_client(&self, item: &Item) -> Result<Client, ApiError> {
-        Ok(self.broker()?.client(Arc::clone(&item.stored.vhost), Box::new(Unrestricted)).await?)
+    async fn trash_client(&self, vhost: &str) -> Result<Client, ApiError> {
+        Ok(self.broker()?.client(vhost.into(), Box::new(Unrestricted)).await?)
+    }
+
+    /// Returns the number in the answer, if that has one.
+    async fn manage_trash(&self, op: TrashOp) -> Result<u64, ApiError> {
+        let op = ManageOp::Trash(op);
+        match self.operator().await?.ask(|token| Command::Manage { token, op }).await? {
+            Reply::Messages(number) => Ok(number),
+            _ => Ok(0),
+        }
+    }
+
+    async fn has_vhost(&self, name: &Arc<str>) -> Result<bool, ApiError> {
+        let name = Arc::clone(name);
+        self.inspect(move |leader| leader.dispatcher().has_vhost(&name)).await
+    }
+
+    fn is_restoring(&self, item: &Item) -> bool {
+        item.all().any(|it| it.is_read || self.jobs.is_running_on(&it.vhost, &it.name))
     }
 
     async fn delete_trash_item(&self, item: &Item) -> Result<(), ApiError> {
-        let name = Arc::clone(&item.stored.name);
-        let change = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
-        self.trash_client(item).await?.ask(|token| Command::Topology { token, change }).await?;
+        let ids = item.parts.iter().chain([&item.stored]).map(|it| it.id);
+        let delete =
+            |id| move |token| Command::Manage { token, op: ManageOp::Trash(TrashOp::Delete(id)) };
+        for answer in self.operator().await?.ask_all(Vec::from_iter(ids.map(delete))).await? {
+            answer?;
+        }
         Ok(())
     }
 
     /// Deletes an item once all its messages are restored.
     pub(crate) async fn finish_restore(&self, id: u64) {
-        if let Ok(item) = self.trash_item(id).await
-            && item.stored.messages == 0
+        let id = QueueId(id);
+        let item = self.inspect(move |leader| leader.dispatcher().trash_item(leader.ledger(), id));
+        if let Ok(Some(item)) = item.await
+            && item.messages == 0
         {
             // Otherwise it expires.
-            self.delete_trash_item(&item).await.ok();
+            self.manage_trash(TrashOp::Delete(id)).await.ok();
         }
     }
 
@@ -114,70 +158,34 @@ impl Api {
 
 fn audited_deletion(item: &Item, operation: Option<&'static str>) -> Changed {
     let mut change = Changed::new(Action::Deleted, AUDITED, &item.stored.vhost, &item.stored.queue);
-    (change.operation, change.messages) = (operation, Some(item.stored.messages));
+    (change.operation, change.messages) = (operation, Some(item.messages()));
     change
 }
 
 async fn list(State(api): ApiState) -> Result<Json<Vec<TrashItem>>, ApiError> {
     let (items, _) = api.trash_items().await?;
-    Ok(Json(items.iter().rev().map(|item| item.show(api.trash.limits())).collect()))
+    let shown = items.iter().rev().filter(|item| item.is_shown());
+    Ok(Json(shown.map(|item| item.show(api.trash.limits())).collect()))
 }
 
-/// The caller's session, if it has these permissions. The queue's name may have another owner by now.
+/// The caller's session, if it may read the queues of an item and has these permissions. Their names
+/// may have other owners by now. No permission covers the broker's own queues.
 async fn authorize(
     api: &Api,
     caller: &Caller,
     item: &Item,
-    uses: Vec<Use>,
+    mut uses: Vec<Use>,
 ) -> Result<Client, ApiError> {
+    let queues =
+        if item.parts.is_empty() { std::slice::from_ref(&item.stored) } else { &item.parts };
+    let is_own = |name: &str| {
+        name.starts_with(HOLDING_PREFIX) || is_service_queue(parked_from(name).unwrap_or(name))
+    };
+    let read = queues.iter().filter(|it| !is_own(&it.queue));
+    uses.extend(read.map(|it| Use::Queue(Access::Read, Arc::clone(&it.queue))));
     let client = caller.client(api, &item.stored.vhost).await?;
     client.ask(|token| Command::Topology { token, change: TopologyChange::Check(uses) }).await?;
     Ok(client)
-}
-
-async fn restore(
-    State(api): ApiState,
-    caller: Caller,
-    Path(id): Path<u64>,
-    body: Body<RestoreFromTrash>,
-) -> Result<(StatusCode, Json<TrashRestore>), ApiError> {
-    let (RestoreFromTrash { to }, item) = (body.0?, api.trash_item(id).await?);
-    if api.jobs.is_running_on(&item.stored.vhost, &item.stored.name) {
-        return Err(ApiError::Precondition(format!("item {id} is already being restored")));
-    }
-    let declares = to.is_none() && item.operation == TrashOperation::Delete;
-    let (queue, vhost) = (&item.stored.queue, &item.stored.vhost);
-    let to = to.map_or_else(|| Arc::clone(queue), Arc::from);
-    let mut uses = vec![
-        Use::Queue(Access::Read, Arc::clone(queue)),
-        Use::Topic(Access::Write, Arc::default(), Arc::clone(&to)),
-    ];
-    uses.extend(declares.then(|| Use::Queue(Access::Configure, Arc::clone(queue))));
-    let client = authorize(&api, &caller, &item, uses).await?;
-    let own = api.trash_client(&item).await?;
-    if let Some(source) = parked_from(queue).filter(|_| to == *queue) {
-        own.open_parking(source).await?;
-    } else if isthmus_broker::topology::is_service_queue(&to) {
-        return Err(ApiError::Invalid(format!("to: queue '{to}' belongs to the broker")));
-    }
-    let mut left_out = Vec::new();
-    if declares {
-        left_out = api.definitions()?.restore(item.definitions()?, &api.access_keys).await?;
-        left_out.extend(item.omitted_bindings());
-    }
-    let change = TopologyChange::LookUpQueue { name: Arc::clone(&to) };
-    match client.ask(|token| Command::Topology { token, change }).await {
-        Err(CommandError::NotFound(_)) => {
-            let why = left_out.first().map_or("it does not exist", |first| &*first.reason);
-            return Err(ApiError::Precondition(format!(
-                "cannot restore to queue '{to}' in vhost '{vhost}': {why}; create it, or restore to another queue"
-            )));
-        }
-        found => drop(found?),
-    }
-    let job = actions::restore(&api, &caller, own, &item.stored, to).await?;
-    let (status, Json(job)) = job.response().await?;
-    Ok((status, Json(TrashRestore { job, left_out })))
 }
 
 async fn delete(
@@ -186,10 +194,18 @@ async fn delete(
     Path(id): Path<u64>,
     _: NoBody,
 ) -> Result<StatusCode, ApiError> {
+    let _turn = api.trash.turn.lock().await;
     let item = api.trash_item(id).await?;
-    let uses = vec![Use::Queue(Access::Read, Arc::clone(&item.stored.queue))];
-    authorize(&api, &caller, &item, uses).await?;
+    // A deleted virtual host has no permissions any more.
+    if api.has_vhost(&item.stored.vhost).await? {
+        authorize(&api, &caller, &item, Vec::new()).await?;
+    }
+    if api.is_restoring(&item) {
+        let why = format!("item {id} is being restored; stop that job first");
+        return Err(ApiError::Precondition(why));
+    }
     api.audit_intent(AUDITED, &item.stored.vhost, &item.stored.queue).await?;
+    api.manage_trash(TrashOp::Close(item.stored.id)).await?;
     api.delete_trash_item(&item).await?;
     api.audit_change(audited_deletion(&item, None));
     Ok(StatusCode::NO_CONTENT)

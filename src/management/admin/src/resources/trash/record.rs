@@ -1,13 +1,14 @@
 //! Reads what is stored with an item of the trash.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_api::definitions::{LeftOut, LeftOutCode};
-use isthmus_api::trash::{TrashItem, TrashOperation};
+use isthmus_api::trash::{TrashItem, TrashKind, TrashOperation};
 use isthmus_broker::Definition;
 use isthmus_broker::trash_record::{
-    ARGUMENTS, ATTRIBUTES, AUTO_DELETE, BINDING_COUNT, BINDINGS, BINDINGS_MAX, BYTES, DURABLE,
-    TIME, USER,
+    ARGUMENTS, ATTRIBUTES, AUTO_DELETE, BINDING_COUNT, BINDINGS, BINDINGS_MAX, BROKER, DURABLE,
+    GROUP, IS_CUT, KIND, TIME, USER, number,
 };
 use isthmus_contract::declare;
 use isthmus_model::{BindingDef, CommandError, Destination, Lifetime, Table, Value};
@@ -15,52 +16,129 @@ use serde_json::json;
 
 use super::TrashLimits;
 
-fn number(record: &Table, name: &str) -> u64 {
-    record.get(name).and_then(Value::as_i64).map_or(0, i64::unsigned_abs)
-}
+/// Set in the record of a group whose definitions were too large.
+pub(super) const IS_INCOMPLETE: &str = "incomplete";
 
+/// What users see as one item: a queue or stream, or another object with its queues.
 pub(super) struct Item {
     pub(super) stored: isthmus_broker::TrashItem,
+    /// The queues of an object of another kind.
+    pub(super) parts: Vec<isthmus_broker::TrashItem>,
+    pub(super) kind: TrashKind,
     pub(super) operation: TrashOperation,
     time_ms: u64,
     /// When a restore last worked on it. What that has left is kept for another retention period.
     pub(super) restored_ms: Option<u64>,
-    pub(super) bytes: u64,
 }
 
 impl Item {
     pub(super) fn read(stored: isthmus_broker::TrashItem) -> Item {
-        let operation = match stored.record.get(ARGUMENTS) {
-            Some(_) => TrashOperation::Delete,
-            None => TrashOperation::Purge,
+        let (record, has) = (&stored.record, |field| stored.record.get(field).is_some());
+        let operation = if has(IS_CUT) {
+            TrashOperation::Limit
+        } else if has(ARGUMENTS) || has(KIND) {
+            TrashOperation::Delete
+        } else {
+            TrashOperation::Purge
         };
-        let (time_ms, bytes) = (number(&stored.record, TIME), number(&stored.record, BYTES));
-        Item { stored, operation, time_ms, restored_ms: None, bytes }
+        let kind = record.get(KIND).and_then(Value::as_str);
+        let kind = kind.and_then(|kind| serde_json::from_value(kind.into()).ok());
+        let kind =
+            kind.unwrap_or(if stored.is_stream { TrashKind::Stream } else { TrashKind::Queue });
+        let time_ms = number(record, TIME);
+        Item { stored, parts: Vec::new(), kind, operation, time_ms, restored_ms: None }
     }
 
-    pub(super) fn expires_at(&self, limits: TrashLimits) -> u64 {
+    /// Joins the items of each group. A queue whose group has gone is an item of its own.
+    pub(super) fn read_all(stored: Vec<isthmus_broker::TrashItem>) -> Vec<Item> {
+        let group = |item: &isthmus_broker::TrashItem| number(&item.record, GROUP);
+        let (heads, others): (Vec<_>, Vec<_>) =
+            stored.into_iter().partition(|item| item.record.get(KIND).is_some());
+        let mut groups =
+            HashMap::<_, _>::from_iter(heads.into_iter().map(|it| (group(&it), Item::read(it))));
+        let mut all = Vec::new();
+        for item in others {
+            match groups.get_mut(&group(&item)) {
+                Some(head) => head.parts.push(item),
+                None => all.push(Item::read(item)),
+            }
+        }
+        all.extend(groups.into_values());
+        all.sort_by_key(|item| (item.time_ms, item.stored.id));
+        all
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &isthmus_broker::TrashItem> {
+        std::iter::once(&self.stored).chain(&self.parts)
+    }
+
+    pub(super) fn messages(&self) -> u64 {
+        self.all().map(|it| it.messages).sum()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.all().map(|it| it.bytes).sum()
+    }
+
+    /// False for a capture or a cut that has kept nothing.
+    pub(super) fn is_shown(&self) -> bool {
+        match self.kind {
+            TrashKind::Queue | TrashKind::Stream => {
+                !self.stored.queue.is_empty()
+                    && (self.stored.messages > 0 || self.operation == TrashOperation::Delete)
+            }
+            _ => self.parts.iter().any(|part| part.messages > 0 || part.is_stream),
+        }
+    }
+
+    /// Whether it still gets what a limit cuts off.
+    pub(super) fn is_open_cut(&self) -> bool {
+        self.stored.idle.is_some() && self.operation == TrashOperation::Limit
+    }
+
+    fn user(&self) -> &str {
+        self.stored.record.get(USER).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// Whether it has messages whose deletion nobody has asked for. No default limit applies to them.
+    pub(super) fn is_unrequested(&self) -> bool {
+        self.user() == BROKER && self.messages() > 0
+    }
+
+    pub(super) fn expires_at(&self, limits: TrashLimits) -> Option<u64> {
         let since_ms = self.time_ms.max(self.restored_ms.unwrap_or(0));
-        since_ms.saturating_add(limits.retention.as_millis() as u64)
+        (limits.is_retention_set || !self.is_unrequested())
+            .then(|| since_ms.saturating_add(limits.retention.as_millis() as u64))
     }
 
     pub(super) fn show(&self, limits: TrashLimits) -> TrashItem {
         TrashItem {
             id: self.stored.id.0,
             vhost: self.stored.vhost.to_string(),
+            kind: self.kind,
             queue: self.stored.queue.to_string(),
             operation: self.operation,
-            user: self
-                .stored
-                .record
-                .get(USER)
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .to_owned(),
+            user: self.user().to_owned(),
             timestamp: self.time_ms,
             expires_at: self.expires_at(limits),
-            messages: self.stored.messages,
-            bytes: self.bytes,
+            messages: self.messages(),
+            bytes: self.bytes(),
         }
+    }
+
+    pub(super) fn omitted_definitions(&self) -> Option<LeftOut> {
+        self.stored.record.get(IS_INCOMPLETE)?;
+        let (entry, reason) = (
+            json!({ "name": &*self.stored.vhost }),
+            "the definitions were too large for the trash",
+        );
+        Some(LeftOut::new(
+            "vhosts",
+            &entry,
+            LeftOutCode::Limit,
+            reason,
+            "import them from an export",
+        ))
     }
 
     /// The deleted queue and its bindings.

@@ -18,6 +18,7 @@ import { tabs } from '../../ui/tabs.js'
 import { announce } from '../../ui/toast.js'
 import { may } from '../../user.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { editBridge } from './form.js'
 import { backlog, endOf, oldest, stateOf } from './status.js'
 import { connectionTest } from './test.js'
@@ -115,14 +116,17 @@ function controls(vhost, name, own, parameter) {
     return result.run(() => change('POST', `${own}/test`))
   }, { tag, icon: 'test', needs })
   const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit', needs })
-  const remove = button('Delete', () => ask({
-    title: `Delete bridge ${name}?`, action: 'Delete bridge', isDangerous: true,
-    content: [el('p', {}, 'A source queue or stream keeps its messages, but the bridge’s offset in a stream is deleted. ',
-      'If the source is an exchange or MQTT topics, the messages that are waiting for this bridge are deleted. ',
-      'Drain it first to forward them.')],
-    requests: () => [{ method: 'DELETE', path: parameter }],
-    done: 'Bridge deleted.', then: () => { location.hash = link('bridges') },
-  }), { tag, kind: 'danger', icon: 'trash', needs })
+  const remove = button('Delete', async () => {
+    const trash = await trashChoiceOf('bridge', { vhost, name })
+    ask({
+      title: `Delete bridge ${name}?`, action: 'Delete bridge', isDangerous: true,
+      content: [el('p', {}, 'A source queue or stream keeps its messages, but the bridge’s offset in a stream is deleted. ',
+        'If the source is an exchange or MQTT topics, the messages that are waiting for this bridge are deleted. ',
+        'Drain it first to forward them.'), ...trash.content],
+      requests: () => [{ method: 'DELETE', path: parameter + trash.query() }],
+      done: 'Bridge deleted.', then: () => { location.hash = link('bridges') },
+    })
+  }, { tag, kind: 'danger', icon: 'trash', needs })
   const node = actions(remove, pause, resume, drain, restart, test, edit)
   node.hidden = true
 

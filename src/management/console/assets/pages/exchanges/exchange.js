@@ -14,6 +14,7 @@ import { tabs } from '../../ui/tabs.js'
 import { linksCard } from '../federation/links.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
 import { publish } from '../queues/publish.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { argumentBadges, bindTo, bindingsFrom, bindingsTo } from './binding.js'
 import { TYPES, features, typeBadge } from './exchanges.js'
 import { routeTest } from './route-test.js'
@@ -126,12 +127,15 @@ function overview(current, history) {
 }
 
 /** @param {string} vhost @param {string} name @param {number} bindings */
-function deleteExchange(vhost, name, bindings) {
+async function deleteExchange(vhost, name, bindings) {
+  const trash = await trashChoiceOf('exchange', { vhost, name })
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
     content: [el('p', {}, `The exchange and ${counted(bindings, 'binding')} will be deleted, and publishing to it `,
-      'will fail. Queues keep their messages.')],
-    requests: () => [{ method: 'DELETE', path: path`exchanges/${vhost}/${name}`, loss: { targets: 0 } }],
+      'will fail. Queues keep their messages.'),
+    trash.messages > 0 && notice('warning', `${counted(trash.messages, 'delayed message')} will be deleted.`), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: path`exchanges/${vhost}/${name}` + trash.query(),
+      loss: { messages: trash.messages, targets: 0 } }],
     done: 'Exchange deleted.', then: () => { location.hash = link('exchanges') },
   })
 }

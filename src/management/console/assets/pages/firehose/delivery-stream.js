@@ -18,6 +18,7 @@ import { announce } from '../../ui/toast.js'
 import { dataField } from '../kinesis/dialogs.js'
 import { dataStreamLink } from '../kinesis/model.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { errorQueueTab } from './error-queue.js'
 import { editDeliveryStream } from './form.js'
 import { DESTINATIONS, bufferOf, deliveryPath, deliveryState, destinationName, oldestOf } from './model.js'
@@ -198,15 +199,16 @@ function replay(stream) {
 }
 
 /** @param {Api.DeliveryStreamStatus} stream */
-function deleteStream(stream) {
+async function deleteStream(stream) {
   const { name, lag, source } = stream
+  const trash = await trashChoiceOf('delivery_stream', stream)
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'Delivery stream deleted.',
     content: [lag > 0 && notice('warning', `Undelivered records: ${count(lag)}. `,
-      source === null ? 'They will be lost.' : `They stay in the data stream ${source}.`),
-    stream.error_queue.records > 0 && notice('warning', `Records in the error queue: ${count(stream.error_queue.records)}. They will be lost.`),
-    el('p', {}, 'What was delivered stays at the destination.')],
-    requests: () => [{ method: 'DELETE', path: deliveryPath(stream),
+      source === null ? 'They will be deleted.' : `They stay in the data stream ${source}.`),
+    stream.error_queue.records > 0 && notice('warning', `Records in the error queue: ${count(stream.error_queue.records)}. They will be deleted.`),
+    el('p', {}, 'What was delivered stays at the destination.'), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: deliveryPath(stream) + trash.query(),
       loss: { messages: stream.error_queue.records + (source === null ? lag : 0) } }],
     then: () => { location.hash = link('delivery-streams') },
   })

@@ -97,6 +97,6 @@ function purge(stream) {
     title: `Purge the error queue of ${stream.name}?`, action: 'Purge', isDangerous: true, done: 'Error queue purged.',
     content: [notice('warning', `This permanently deletes ${counted(stream.error_queue.records, 'record')}. ` +
       'The error queue may have the only copy: a replay can deliver only what the source still has.')],
-    requests: () => [{ method: 'DELETE', path: `${deliveryPath(stream)}/errors`, loss: { messages: stream.error_queue.records } }],
+    requests: () => [{ method: 'DELETE', path: `${deliveryPath(stream)}/errors?permanent=true`, loss: { messages: stream.error_queue.records } }],
   })
 }

@@ -9,6 +9,7 @@ import { numberField, optional, row, vhostField } from '../../ui/form.js'
 import { tagsField } from '../../ui/tags.js'
 import { announce } from '../../ui/toast.js'
 import { documentField } from '../topics/topic-form.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { dataStreamLink, dataStreamPath, shardName } from './model.js'
 
 /** A name as Kinesis and Firehose allow it. @param {number} maxlength */
@@ -82,14 +83,15 @@ export function editDataStream(stream) {
 }
 
 /** @param {Api.DataStreamDetails} stream */
-export function deleteDataStream(stream) {
+export async function deleteDataStream(stream) {
   const { name, messages, consumers } = stream
+  const trash = await trashChoiceOf('data_stream', stream)
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'Data stream deleted.',
     content: [notice('warning', `The exchange and its ${counted(stream.open_shards + stream.closed_shards, 'shard')} will be deleted. `,
-      messages > 0 && `${counted(messages, 'record')} (${bytes(stream.bytes)}) cannot be restored. `,
-      consumers > 0 && `${counted(consumers, 'consumer')} will stop.`)],
-    requests: () => [{ method: 'DELETE', path: dataStreamPath(stream), loss: { messages } }],
+      messages > 0 && `${counted(messages, 'record')} (${bytes(stream.bytes)}) will be deleted. `,
+      consumers > 0 && `${counted(consumers, 'consumer')} will stop.`), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: dataStreamPath(stream) + trash.query(), loss: { messages } }],
     then: () => { location.hash = link('data-streams') },
   })
 }

@@ -10,6 +10,7 @@ import { card, emptyState, grid, properties, stats } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { objectPage } from '../../ui/object-page.js'
 import { since, versionBadge } from '../connections/connections.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { statusOf } from './mqtt.js'
 import { subscriptionList } from './subscriptions.js'
 
@@ -97,14 +98,15 @@ function disconnect({ client_id: id, connection, persistent, will }) {
 }
 
 /** @param {Api.MqttClient} client */
-function deleteSession({ vhost, client_id: id, connected, subscriptions, messages, will }) {
+async function deleteSession({ vhost, client_id: id, connected, subscriptions, messages, will }) {
+  const trash = await trashChoiceOf('session', { vhost, name: id })
   ask({
     title: `Delete the session of ${id}?`, action: 'Delete session', isDangerous: true, done: 'Session deleted.',
     typed: messages > 0 ? id : undefined,
     content: [el('p', {}, `This deletes ${counted(subscriptions ?? 0, 'subscription')} and ${
       counted(messages, 'queued message')}. `, connected && 'The client is disconnected. ',
-    will && 'Its will is published. ', 'This cannot be undone.')],
-    requests: () => [{ method: 'DELETE', path: path`sessions/${vhost}/${id}` }],
+    will && 'Its will is published. ', trash.messages === 0 && 'This cannot be undone.'), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: path`sessions/${vhost}/${id}` + trash.query() }],
     then: () => { location.hash = link('mqtt') },
   })
 }

@@ -94,7 +94,7 @@ function remove(message) {
 
 /** @param {Api.RetainedTopic} message */
 function removeAllOfPublisher({ vhost, user, client_id: client }) {
-  const selection = new URLSearchParams({ user: user ?? '', client_id: client ?? '' })
+  const selection = new URLSearchParams({ user: user ?? '', client_id: client ?? '', permanent: 'true' })
   ask({
     title: `Delete all retained messages of ${client ? `client ${client}` : `user ${user}`}?`, action: 'Delete all',
     isDangerous: true,

@@ -70,7 +70,7 @@ export async function createQueue(initialVhost) {
  */
 function save(queue, title, content, body) {
   ask({ title, action: 'Save', isWide: true, content, done: 'Queue saved.',
-    requests: () => [{ method: 'PUT', path: `${pathOf(queue)}/settings`, body: body() }] })
+    requests: () => [{ method: 'PUT', path: `${pathOf(queue)}/settings`, body: body(), loss: { messages: 0 } }] })
 }
 
 /** @param {Api.QueueDetails} queue */

@@ -51,7 +51,7 @@ export function messageActions(queue, which, onChange) {
     ask({ title: 'Delete messages?', action: 'Delete', isDangerous: true, ...job,
       typed: body.sequences ? undefined : queue.name,
       content: [el('p', {}, 'Deleted messages cannot be restored.'), preview(target, body, (messages) => { shown = messages })],
-      requests: () => [{ method: 'POST', path: target, body, loss: body.sequences ? undefined : { messages: shown } }] })
+      requests: () => [{ method: 'POST', path: `${target}?permanent=true`, body, loss: body.sequences ? undefined : { messages: shown } }] })
   }
 
   async function save() {

@@ -1,12 +1,11 @@
 // Purging and deleting queues. Messages can be lost, so the user types a confirmation first.
 
-import { get } from '../../api.js'
 import { el } from '../../dom.js'
-import { counted, duration } from '../../format.js'
+import { counted } from '../../format.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
-import { checkbox } from '../../ui/form.js'
 import { pathOf } from './model.js'
+import { trashChoice } from './trash-choice.js'
 
 /** @param {Api.Queue[]} all */
 const nameOf = (all) => all.length === 1 ? all[0].name : counted(all.length, 'queue')
@@ -19,38 +18,15 @@ const preview = (all, lost) => all.length > 1 && el('ul', { class: 'preview queu
   'aria-label': 'Queues' }, ...all.map((queue) => el('li', {}, queue.name, ' ',
   el('small', {}, `${queue.vhost === '/' ? '' : `in ${queue.vhost}, `}${counted(lost(queue), 'message')}`))))
 
-/**
- * Says what the trash would keep, and lets the user skip it.
- * @param {Api.Queue[]} all
- * @param {Api.TrashOperation} operation
- */
-async function trashChoice(all, operation) {
-  /** @type {(Api.TrashPreview | null)[]} */
-  const previews = await Promise.all(all.map((queue) => /** @type {Promise<Api.TrashPreview>} */ (
-    get(`${pathOf(queue)}/trash-preview?operation=${operation}`)).catch(() => null)))
-  const kept = previews.flatMap((one) => one?.kept ? [one] : [])
-  const reason = previews.find((one) => one?.reason)?.reason
-  const lost = all.length - kept.length
-  const transient = kept.reduce((total, one) => total + one.transient_messages, 0)
-  const permanent = checkbox('Delete permanently', { hint: 'Nothing is kept in the trash.' })
-  return {
-    content: [
-      kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, an administrator can restore `,
-        operation === 'delete' ? 'the queue, its bindings and its messages' : 'the messages', ' from the trash.',
-        transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`),
-      lost > 0 && el('p', {}, el('b', {}, `The messages${kept.length > 0 ? ` of ${counted(lost, 'queue')}` : ''} cannot be restored`),
-        reason ? `: ${reason}.` : '.'),
-      kept.length > 0 && permanent.node],
-    // The request fails rather than break the promise above.
-    query: (/** @type {number} */ at) => permanent.value() ? '?permanent=true' : previews[at]?.kept ? '?permanent=false' : '',
-  }
-}
+/** @param {Api.Queue[]} all @param {Api.TrashOperation} operation */
+const choose = (all, operation) => trashChoice(all.map((queue) => `${pathOf(queue)}/trash-preview?operation=${operation}`),
+  operation === 'delete' ? 'the queue, its bindings and its messages' : 'the messages')
 
 /** @param {Api.Queue[]} all @param {() => void} [then] */
 export async function purgeQueues(all, then) {
   const ready = (/** @type {Api.Queue} */ queue) => queue.messages_ready
   const held = sum(all, (queue) => queue.messages - queue.messages_ready)
-  const trash = await trashChoice(all, 'purge')
+  const trash = await choose(all, 'purge')
   ask({
     title: `Purge ${nameOf(all)}?`, action: 'Purge', isDangerous: true, typed: nameOf(all),
     content: [preview(all, ready),
@@ -70,7 +46,7 @@ export async function deleteQueues(all, then) {
   /** @param {Api.Queue & Pick<Api.QueueDetails, 'parked'>} queue */
   const lost = (queue) => queue.messages + (queue.parked?.messages ?? 0)
   const [messages, consumers] = [sum(all, lost), sum(all, (queue) => queue.consumers)]
-  const trash = await trashChoice(all, 'delete')
+  const trash = await choose(all, 'delete')
   ask({
     title: `Delete ${nameOf(all)}?`, action: 'Delete', isDangerous: true, typed: nameOf(all),
     content: [preview(all, lost),

@@ -8,6 +8,7 @@ import { bytesField, choice, numberField, optional, row, secondsField, section, 
 import { ageText } from '../policies/keys.js'
 import { pathOf } from '../queues/model.js'
 import { bodyField, checkRouted, propertyFields, publishRequest } from '../queues/publish.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { superStreamPath } from './model.js'
 
 const PARTITIONS_MAX = 1_000
@@ -77,19 +78,19 @@ export async function createStream() {
 }
 
 /** @param {Required<Api.Stream>} stream */
-export function deleteStream(stream) {
+export async function deleteStream(stream) {
+  const trash = await trashChoiceOf('stream', stream)
   const { name, messages, consumers, stored_offsets: offsets, super_stream: parent } = stream
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'Stream deleted.',
     content: [
       (messages + consumers + offsets > 0 || parent !== null) && notice('warning',
-        messages > 0 && `${counted(messages, 'message')} (${bytes(stream.bytes)}) will be deleted permanently. `,
+        messages > 0 && `${counted(messages, 'message')} (${bytes(stream.bytes)}) will be deleted. `,
         offsets > 0 && `${counted(offsets, 'stored offset')} will be deleted. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled. `,
         parent && `The super stream ${parent} will lose this partition.`),
-      el('p', {}, 'For one hour, an administrator can restore the definition and the bindings from the Audit log. ',
-        'Messages and offsets cannot be restored.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(stream), loss: { messages, targets: 0 } }],
+      ...trash.content],
+    requests: () => [{ method: 'DELETE', path: pathOf(stream) + trash.query(), loss: { messages, targets: 0 } }],
     then: () => { location.hash = link('streams') },
   })
 }

@@ -4,6 +4,7 @@ import { path } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
 import { ask } from '../../ui/dialog.js'
 import { changesOf, checkbox, choice, optional, picker } from '../../ui/form.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 import { draftTest } from './filter-test.js'
 import { documentField } from './topic-form.js'
 
@@ -179,14 +180,15 @@ export function requestConfirmation(subscription) {
 }
 
 /** @param {Api.TopicSubscription} subscription @param {string} next the address to open afterwards */
-export function deleteSubscription(subscription, next) {
+export async function deleteSubscription(subscription, next) {
+  const trash = await trashChoiceOf('subscription', { vhost: subscription.vhost, name: `${subscription.topic}:${subscription.id}` })
   ask({
     title: `Delete the subscription of ${endpointOf(subscription)}?`, action: 'Delete', isDangerous: true,
     content: [el('p', {}, `It will receive no new messages from ${subscription.topic}. `,
       ['sqs', 'firehose'].includes(subscription.protocol) ? 'It still receives what was already published.'
         : 'Its backlog is dead-lettered, or dropped if there is no dead-letter queue.',
-      subscription.parked > 0 && ' Its parked messages are deleted.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(subscription) }],
+      subscription.parked > 0 && ' Its parked messages are deleted.'), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: pathOf(subscription) + trash.query() }],
     done: 'Subscription deleted.', then: () => { location.hash = next },
   })
 }

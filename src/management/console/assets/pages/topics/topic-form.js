@@ -7,6 +7,7 @@ import { accessPolicyField } from '../../ui/access-policy.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { bytesField, changesOf, checkbox, choice, jsonField, numberField, optional, row, vhostField } from '../../ui/form.js'
 import { tagsField } from '../../ui/tags.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 
 /** The default of `MaximumMessageSize`. */
 export const MESSAGE_BYTES = 256 * 1024
@@ -119,18 +120,19 @@ export function editTopic(topic, opened) {
 }
 
 /** @param {Api.TopicDetails} topic */
-export function deleteTopic(topic) {
+export async function deleteTopic(topic) {
   const { vhost, name, subscriptions_confirmed: confirmed, subscriptions_pending: pending } = topic
   if (topic.archive) {
     return void inform({ title: `${name} has an archive`,
       content: [el('p', {}, 'To delete the topic, first edit it and clear its archive retention.')] })
   }
+  const trash = await trashChoiceOf('topic', { vhost, name })
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
     content: [el('p', {}, `The topic and ${counted(confirmed + pending, 'subscription')} will be deleted. `,
       'Queues still receive what was already published. The backlog of other endpoints is dead-lettered, ',
-      'or dropped if there is no dead-letter queue. Parked messages are deleted.')],
-    requests: () => [{ method: 'DELETE', path: path`topics/${vhost}/${name}` }],
+      'or dropped if there is no dead-letter queue. Parked messages are deleted.'), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: path`topics/${vhost}/${name}` + trash.query() }],
     done: 'Topic deleted.', then: () => { location.hash = link('topics') },
   })
 }

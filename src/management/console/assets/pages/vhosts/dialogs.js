@@ -6,6 +6,7 @@ import { counted } from '../../format.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { changesOf, checkbox, choice } from '../../ui/form.js'
 import { total } from '../access/lookup.js'
+import { trashChoiceOf } from '../queues/trash-choice.js'
 
 /** @param {Api.Vhost} [vhost] the one to edit */
 export function editVhost(vhost) {
@@ -41,11 +42,13 @@ export async function deleteVhost(name, then) {
       content: [el('p', {}, 'To delete this virtual host, edit it and turn off deletion protection first.')] })
     return
   }
+  const trash = await trashChoiceOf('vhost', { vhost: name, name })
   ask({
     title: `Delete virtual host ${name}?`, action: 'Delete', isDangerous: true, typed: name, then,
     content: [el('p', {}, 'This deletes ', el('b', {}, `${counted(queues, 'queue')} with ${counted(vhost.messages, 'message')}`),
-      ', and all exchanges, topics, policies and permissions in it. Its connections are closed. This cannot be undone.')],
-    requests: () => [{ method: 'DELETE', path: path`vhosts/${name}`, loss: { messages: vhost.messages } }],
+      ', and all exchanges, topics, policies and permissions in it. Its connections are closed.',
+      trash.messages === 0 && ' This cannot be undone.'), ...trash.content],
+    requests: () => [{ method: 'DELETE', path: path`vhosts/${name}` + trash.query(), loss: { messages: vhost.messages } }],
     done: 'Virtual host deleted.',
   })
 }

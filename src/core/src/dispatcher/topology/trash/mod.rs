@@ -1,32 +1,43 @@
 //! The trash, which keeps the messages of purged and deleted queues (ADR 59).
 //!
-//! Each item is a queue that is not listed. The management API restores an item by a transfer, and
-//! deletes it when its time is over.
+//! Each item is a queue or a stream that is not listed. The management API restores an item by a
+//! transfer or [in one step](restore), and deletes it when its time is over.
+
+mod captures;
+mod restore;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_model::internal::{Internal, TRASH_PREFIX, parking_queue};
-use isthmus_model::{CommandError, QueueDef, QueueId, Reply, Sequence, SessionId, Table, Value};
+use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
+use isthmus_model::trash::TRASH_VHOST;
+use isthmus_model::{
+    CommandError, QueueDef, QueueId, Reply, Sequence, SessionId, Table, Time, Value,
+};
 
+pub(super) use self::captures::Capture;
 use super::{Catalog, Declarations, TopologyEditor};
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::{Queue, QueueEffect, TRASH_RECORD};
 use crate::dispatcher::turn::{Turn, check_nesting};
 use crate::policy::durable_queue;
-use crate::{Fact, Ledger, MessageRun, Part, Placement, QueueLedger, trash_record};
+use crate::trash_record::{self, BROKER, IS_LOST, NAME, VHOST};
+use crate::{Fact, Ledger, MessageRun, Part, Placement, QueueLedger};
 
-/// The field that the dispatcher adds to a record: the name of the queue.
-const QUEUE: &str = "queue";
+/// More sequences than any queue has.
+const ALL_SEQUENCES: u64 = 1 << 62;
 
 const FACT_BYTES: u64 = 32;
-
-/// The user of the items that the broker creates by itself, as the audit log names it.
-const BROKER: &str = "(broker)";
 
 /// What the trash would get of a queue.
 #[derive(Clone, Debug)]
 pub struct TrashCandidate {
-    /// The queue's definition.
+    /// The queue.
+    pub id: QueueId,
+    /// Its messages in any state.
+    pub messages: u64,
+    /// Its definition.
     pub def: Arc<QueueDef>,
     /// Its attributes.
     pub attributes: Arc<Table>,
@@ -43,7 +54,7 @@ pub struct TrashCandidate {
 pub struct TrashItem {
     /// The ID of the queue that keeps the messages.
     pub id: QueueId,
-    /// Its virtual host.
+    /// Its virtual host, which may have been deleted.
     pub vhost: Arc<str>,
     /// Its name.
     pub name: Arc<str>,
@@ -53,6 +64,16 @@ pub struct TrashItem {
     pub record: Arc<Table>,
     /// The messages that are left.
     pub messages: u64,
+    /// Their approximate size.
+    pub bytes: u64,
+    /// Whether they are those of a stream.
+    pub is_stream: bool,
+    /// Whether it has outlived its virtual host, and must return to it before a transfer.
+    pub is_stranded: bool,
+    /// Whether a transfer reads it.
+    pub is_read: bool,
+    /// If it is open for more messages: for how long it has got none.
+    pub idle: Option<Duration>,
 }
 
 /// An item that is being filled.
@@ -64,6 +85,11 @@ pub(crate) struct NewItem {
 }
 
 impl NewItem {
+    /// An item that exists already.
+    pub(crate) fn reopen(id: QueueId, turn: &Turn) -> NewItem {
+        NewItem { id, entry: turn.proposals.next_number() }
+    }
+
     /// Logs that stored messages move here.
     pub(crate) fn add(&mut self, turn: &mut Turn, from: QueueId, first: Sequence, len: u64) {
         let is_neighbour = turn.proposals.extend_last(0, |last| match last {
@@ -96,10 +122,20 @@ impl NewItem {
 }
 
 impl Queue {
+    /// Its record, if it is an item.
+    fn item_record(&self) -> Option<&Arc<Table>> {
+        self.rare()?.trash_record.as_ref().filter(|_| self.is_trash())
+    }
+
     /// The queue that the messages of an item were in.
     pub(crate) fn trashed_from(&self) -> Option<&str> {
-        let record = self.rare()?.trash_record.as_ref().filter(|_| self.is_trash())?;
-        record.get(QUEUE)?.as_str()
+        self.item_record()?.get(NAME)?.as_str()
+    }
+
+    /// The virtual host that an item came from.
+    fn home_vhost(&self) -> Arc<str> {
+        let deleted = self.item_record().and_then(|record| record.get(VHOST)?.as_str());
+        deleted.map_or_else(|| Arc::clone(&self.vhost), Arc::from)
     }
 
     /// The size of the transient messages that the trash would get.
@@ -114,6 +150,8 @@ impl Queue {
     fn trash_candidate(&self, ledger: &Ledger) -> TrashCandidate {
         let stored_bytes = ledger.queue(self.id).map_or(0, QueueLedger::stored_bytes);
         TrashCandidate {
+            id: self.id,
+            messages: self.messages(),
             def: Arc::clone(&self.def),
             attributes: self.attributes().cloned().unwrap_or_default(),
             bytes: stored_bytes + self.transient_bytes_to_trash(),
@@ -140,17 +178,102 @@ impl TopologyEditor<'_> {
         &mut self,
         vhost: &Arc<str>,
         from: &str,
-        mut record: Table,
+        record: Table,
     ) -> Option<NewItem> {
+        self.open_item(vhost, trash_record::named(record, from), false)
+    }
+
+    /// Creates an item in `vhost`, or outside of it if the record says that it is being deleted.
+    fn open_item(&mut self, vhost: &Arc<str>, record: Table, is_stream: bool) -> Option<NewItem> {
+        let mut vhost = Arc::clone(vhost);
+        if record.get(VHOST).is_some() {
+            vhost = TRASH_VHOST.into();
+            if self.catalog.topology.declare_vhost(&vhost) == crate::topology::Declared::New {
+                self.turn.proposals.add(Fact::DeclareVhost(Arc::clone(&vhost)), FACT_BYTES);
+            }
+        }
         let id = self.catalog.next_queue;
-        let def = Arc::new(durable_queue(&format!("{TRASH_PREFIX}{}", id.0)));
-        self.catalog.topology.declare_system_queue(vhost, Arc::clone(&def), id).ok()?;
-        self.add_queue(vhost, def);
+        let name = format!("{TRASH_PREFIX}{}", id.0);
+        let def =
+            Arc::new(if is_stream { QueueDef::stream(name.into()) } else { durable_queue(&name) });
+        self.catalog.topology.declare_system_queue(&vhost, Arc::clone(&def), id).ok()?;
+        self.add_queue(&vhost, def);
         self.catalog.trash.insert(id);
-        record.0.insert(0, (QUEUE.to_owned(), Value::String(from.to_owned())));
         let attributes = Table(vec![(TRASH_RECORD.to_owned(), Value::Map(record))]);
         self.queues.change_attributes(self.turn, id, attributes);
-        Some(NewItem { id, entry: self.turn.proposals.next_number() })
+        Some(NewItem::reopen(id, self.turn))
+    }
+
+    /// Creates an item with all that the stream `from` has.
+    fn copy_stream(&mut self, vhost: &Arc<str>, from: QueueId, record: Table) -> Option<QueueId> {
+        let item = self.open_item(vhost, record, true)?;
+        let to = item.id;
+        self.turn.proposals.add(Fact::CopyStream { from, to }, FACT_BYTES);
+        self.finish_item(item);
+        Some(to)
+    }
+
+    /// Creates an item with the messages of the item `from`, which the caller deletes.
+    fn move_item(
+        &mut self,
+        vhost: &Arc<str>,
+        from: QueueId,
+        record: Table,
+        is_stream: bool,
+    ) -> Option<QueueId> {
+        if is_stream {
+            return self.copy_stream(vhost, from, record);
+        }
+        let mut item = self.open_item(vhost, record, false)?;
+        let to = item.id;
+        item.add(self.turn, from, 0, ALL_SEQUENCES);
+        let filling = self.catalog.filling.iter_mut().filter(|(old, _)| old.id == from);
+        filling.for_each(|(old, _)| old.id = to);
+        self.finish_item(item);
+        Some(to)
+    }
+
+    /// An item is being removed. If that is because its virtual host goes to the trash, it follows.
+    pub(super) fn forget_item(&mut self, item: &Queue) {
+        self.forget_capture(item);
+        let Some((deletion, record)) = self.catalog.captured_record(item).zip(item.item_record())
+        else {
+            return;
+        };
+        match deletion.get(VHOST).filter(|_| deletion.get(IS_LOST).is_none()) {
+            Some(vhost) => {
+                let mut record = captures::closed(record);
+                trash_record::set(&mut record, VHOST, vhost.clone());
+                self.move_item(&item.vhost, item.id, record, item.stream().is_some());
+            }
+            None => {
+                let name = item.trashed_from().unwrap_or_default();
+                let subject = Subject::new(SubjectKind::Queue, &item.vhost, name);
+                self.stats.record_loss(Loss::new(subject, LossReason::NotInTrash, item.messages()));
+            }
+        }
+    }
+
+    /// The record for a queue that is being removed, if its deletion or a capture asks for one.
+    fn record_of_deleted(&self, queue: &Queue) -> Option<Table> {
+        let marked = queue.rare().and_then(|rare| rare.trash_record.as_deref());
+        let is_stream = queue.stream().is_some();
+        let mut record = match marked {
+            Some(record) if !is_stream => return Some(record.clone()),
+            Some(record) => record.clone(),
+            // An empty stream still has its offsets.
+            None if queue.messages() == 0 && (!is_stream || queue.next == 1) => return None,
+            None => {
+                let mut record = self.catalog.captured_record(queue)?;
+                let short = record.clone();
+                let attributes = queue.attributes().cloned().unwrap_or_default();
+                let (topology, def) = (&self.catalog.topology, &queue.def);
+                trash_record::add_definition(&mut record, topology, &queue.vhost, def, &attributes);
+                if check_record(&record).is_ok() { record } else { short }
+            }
+        };
+        trash_record::add_declaration(&mut record, &queue.def, queue.attributes());
+        Some(record)
     }
 
     /// The record of a queue that the broker deletes by itself. `None` for an empty internal queue,
@@ -170,24 +293,32 @@ impl TopologyEditor<'_> {
 
     /// Keeps the messages of a queue that is being removed, if its deletion has asked for that.
     pub(super) fn trash_deleted(&mut self, queue: &mut Queue) {
-        let Some(record) = queue.rare().and_then(|rare| rare.trash_record.as_deref()) else {
+        let Some(record) = self.record_of_deleted(queue) else { return };
+        let is_stream = queue.stream().is_some();
+        if record.get(IS_LOST).is_some() || is_stream && !self.turn.has_newest_format() {
+            return queue.record_untrashed(self.stats, queue.messages());
+        }
+        let record = trash_record::named(record, &queue.def.name);
+        if is_stream {
+            self.copy_stream(&queue.vhost, queue.id, record);
             return;
-        };
-        let Some(mut item) = self.open_trash(&queue.vhost, &queue.def.name, record.clone()) else {
-            return;
-        };
+        }
+        let Some(mut item) = self.open_item(&queue.vhost, record, false) else { return };
         // First, because this fact replaces all that the item has in its range.
         if queue.is_stored() {
             item.add(self.turn, queue.id, 0, queue.next);
         }
-        let is_kept =
-            !queue.is_memory_only() && self.turn.has_move_space(queue.transient_bytes_to_trash());
+        let has_space = self.turn.has_move_space(queue.transient_bytes_to_trash());
+        if !has_space {
+            queue.record_untrashed(self.stats, queue.volatile().len());
+        }
+        let is_kept = !queue.is_memory_only() && has_space;
         match queue.take_volatile().filter(|runs| is_kept && !runs.is_empty()) {
             Some(runs) => {
                 self.catalog.filling.push_back((item, runs));
                 self.fill_trash();
             }
-            None => self.finish_deleted(item),
+            None => self.finish_item(item),
         }
     }
 
@@ -201,13 +332,13 @@ impl TopologyEditor<'_> {
             }
             self.turn.budget.add_steps(1);
             match runs.is_empty() {
-                true => self.finish_deleted(item),
+                true => self.finish_item(item),
                 false => self.catalog.filling.push_front((item, runs)),
             }
         }
     }
 
-    fn finish_deleted(&mut self, item: NewItem) {
+    fn finish_item(&mut self, item: NewItem) {
         let early = item.finish(self.turn);
         debug_assert!(early.is_none(), "the next entry is not committed");
     }
@@ -232,7 +363,7 @@ impl Declarations<'_> {
     /// Passes a session's record to the queue that it deletes, which may take several turns.
     pub(super) fn mark_for_trash(&mut self, session: SessionId, id: QueueId) {
         let Some(record) = self.catalog.take_trash_record(session) else { return };
-        let can_be_kept = |queue: &&mut Queue| queue.is_listed() && queue.stream().is_none();
+        let can_be_kept = |queue: &&mut Queue| queue.is_listed();
         if let Some(queue) = self.queues.get_mut(id).filter(can_be_kept) {
             queue.rare_mut().trash_record = Some(Arc::new(record));
         }
@@ -251,7 +382,22 @@ impl Dispatcher {
         let parking = self.catalog.topology.queue(vhost, &parking_queue(name)).ok();
         let parked = parking.and_then(|entry| ledger.queue(entry.id));
         let parked_bytes = parked.map_or(0, QueueLedger::stored_bytes);
-        queue.is_listed().then(|| TrashCandidate { parked_bytes, ..queue.trash_candidate(ledger) })
+        (!queue.is_trash())
+            .then(|| TrashCandidate { parked_bytes, ..queue.trash_candidate(ledger) })
+    }
+
+    /// At most how many messages of a queue are older than `age`, and whether that is exact.
+    pub fn older_than(&self, ledger: &Ledger, id: QueueId, age: Duration) -> (u64, bool) {
+        let age = Time::from_millis(age.as_millis() as u64);
+        let until = Time(self.turn.clock.log.0.saturating_sub(age.0));
+        self.queues.get(id).map_or((0, true), |queue| queue.arrived_until(ledger, until))
+    }
+
+    /// The messages and bytes that a virtual host has in its queues and streams.
+    pub fn size_of_vhost(&self, vhost: &str) -> (u64, u64) {
+        let queues = self.catalog.topology.unsorted_queues(vhost).into_iter().flatten();
+        let sizes = queues.filter_map(|entry| self.queues.get(entry.id));
+        sizes.fold((0, 0), |sum, queue| (sum.0 + queue.messages(), sum.1 + queue.size().1))
     }
 
     /// The non-durable queues that the previous term has stored, in a fixed order.
@@ -274,19 +420,26 @@ impl Dispatcher {
         }
     }
 
+    /// An item of the trash, if it is committed.
+    pub fn trash_item(&self, ledger: &Ledger, id: QueueId) -> Option<TrashItem> {
+        let (queue, stored) = self.queues.get(id).zip(ledger.queue(id))?;
+        Some(TrashItem {
+            id,
+            record: Arc::clone(queue.item_record()?),
+            vhost: queue.home_vhost(),
+            name: Arc::clone(&queue.def.name),
+            queue: queue.trashed_from().unwrap_or_default().into(),
+            messages: stored.stored_messages(),
+            bytes: stored.stored_bytes(),
+            is_stream: queue.stream().is_some(),
+            is_stranded: &*queue.vhost == TRASH_VHOST,
+            is_read: !queue.consumers.is_empty() || queue.checked_out() > 0,
+            idle: self.idle_time_of(queue),
+        })
+    }
+
     /// The committed items of the trash, oldest first.
     pub fn trash(&self, ledger: &Ledger) -> Vec<TrashItem> {
-        let item = |id: &QueueId| {
-            let queue = self.queues.get(*id)?;
-            Some(TrashItem {
-                id: *id,
-                vhost: Arc::clone(&queue.vhost),
-                name: Arc::clone(&queue.def.name),
-                queue: queue.trashed_from()?.into(),
-                record: queue.rare()?.trash_record.clone()?,
-                messages: ledger.queue(*id)?.runs.len(),
-            })
-        };
-        self.catalog.trash.iter().filter_map(item).collect()
+        self.catalog.trash.iter().filter_map(|id| self.trash_item(ledger, *id)).collect()
     }
 }
