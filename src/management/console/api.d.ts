@@ -297,7 +297,20 @@ export type TraceLine =
       reason: TraceEnd
     }
   | MessageEvent
-export type TrashOperation = 'purge' | 'delete'
+/** What an item of the trash was. */
+export type TrashKind =
+  | 'queue'
+  | 'stream'
+  | 'super_stream'
+  | 'data_stream'
+  | 'exchange'
+  | 'bridge'
+  | 'session'
+  | 'topic'
+  | 'subscription'
+  | 'delivery_stream'
+  | 'vhost'
+export type TrashOperation = 'purge' | 'delete' | 'limit'
 /** A transaction that an operator has completed is listed until it is forgotten. */
 export type XaState = 'prepared' | 'committed' | 'rolled back'
 
@@ -361,8 +374,8 @@ export interface RecordedLoss {
   /** How often it happened, if the number of messages is unknown. */
   incidents: number | null
   /**
-   * queue, mqtt_client, subscription, bridge, query or delivery_stream; or others, for all
-   * objects that the record had no room to name.
+   * queue, mqtt_client, subscription, bridge, query, delivery_stream, exchange or vhost; or others,
+   * for all objects that the record had no room to name.
    */
   kind: string
   last_at: number
@@ -3535,7 +3548,10 @@ export interface ResetOffsetResponse {
   previous_offset: number | null
 }
 export interface RestoreFromTrash {
-  /** An existing queue that gets the messages instead. No queue or binding is created then. */
+  /**
+   * An existing queue that gets the messages instead, or a new name for a stream. No other
+   * definition is restored then.
+   */
   to?: string | null
 }
 export interface RestoreResumed {
@@ -4343,33 +4359,55 @@ export interface TopicSummary {
   vhost: string
 }
 export interface TrashItem {
-  /** The approximate size when it was created. */
+  /** Their approximate size. */
   bytes: number
-  /** It is deleted earlier if disk space is low. */
-  expires_at: number
+  /** It is deleted earlier if disk space is low. Null if it stays until somebody deletes it. */
+  expires_at: number | null
   id: number
+  kind: TrashKind
   /** The messages that can be restored. */
   messages: number
   operation: TrashOperation
+  /** The name of the queue, or of the object of another kind. */
   queue: string
   /** In milliseconds since 1970. */
   timestamp: number
+  /** `(broker)` if nobody has asked for it. */
   user: string
   vhost: string
 }
 /** What the trash would keep of a purge or a deletion. */
 export interface TrashPreview {
   kept: boolean
+  /**
+   * The messages that the object holds now, in any state.
+   *
+   * @default 0
+   */
+  messages: number
   /** Why it cannot be restored. */
   reason: string | null
+  /**
+   * Retained messages of an exchange or a virtual host, which the trash does not keep.
+   *
+   * @default 0
+   */
+  retained_messages: number
   retention_seconds: number
   /** Messages that are not kept, because the queue's policy has `transient-messages=memory`. */
   transient_messages: number
 }
 export interface TrashRestore {
-  job: JobStatus
-  /** The definitions that could not be restored. */
+  /** The job that moves the messages of a queue. Null if all were restored in one step. */
+  job: JobStatus | null
+  /** The definitions that could not be restored, and the messages that stay in the trash. */
   left_out: LeftOut[]
+  /**
+   * The messages that were restored in one step, beside those of the job.
+   *
+   * @default 0
+   */
+  messages: number
 }
 export interface UpdateAccessKey {
   /** Whether the key is accepted. */
