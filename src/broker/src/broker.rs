@@ -83,6 +83,8 @@ pub struct BrokerOptions {
     pub on_settings: OnSettings,
     /// Virtual hosts of a broker that begins without data.
     pub vhosts: Vec<String>,
+    /// Whether the data is a copy, which must not act as the original.
+    pub copy_flag: crate::CopyFlag,
     /// Bytes that may wait in a connection's outbox before its consumers are passed over.
     pub outbox_bytes_max: u64,
     /// Bytes published on one connection and not confirmed at which it is read no further.

@@ -53,6 +53,7 @@ use crate::notices::QueueNotices;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::progress::CommitMonitor;
+use crate::restore::CopyFlag;
 use crate::stream_reads::StreamReads;
 use crate::trace::Feed;
 
@@ -89,6 +90,7 @@ pub(crate) struct EngineContext {
     pub(crate) commit_interval: Duration,
     /// Virtual hosts that a broker without data begins with.
     pub(crate) vhosts: Vec<String>,
+    pub(crate) copy_flag: CopyFlag,
     /// Told when the engine wants a turn.
     pub(crate) timer: watch::Sender<Time>,
     /// Where pages are asked for.
@@ -151,6 +153,7 @@ pub struct Engine {
     dispatcher: DispatcherOptions,
     commit_interval: Duration,
     vhosts: Vec<String>,
+    copy_flag: CopyFlag,
     timer: watch::Sender<Time>,
     pages: Sender<PageKey>,
     stream_reads: StreamReads,
@@ -206,6 +209,7 @@ impl Engine {
         let upgrade = Upgrade::of_single_node(ledger, &options.shares);
         let mut facts = ledger.term_facts(term, options.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
+        facts.extend(engine.copy_flag.facts(ledger));
         upgrade.notices.iter().for_each(Notice::log);
         let entry = Arc::new(ledger.first_entry(facts, clock.now().log));
         let index = node.propose(Proposal::without_position(&entry));
@@ -239,6 +243,7 @@ impl Engine {
             dispatcher,
             commit_interval: context.commit_interval,
             vhosts,
+            copy_flag: context.copy_flag,
             timer,
             pages,
             stream_reads: context.stream_reads,
@@ -432,11 +437,17 @@ impl Engine {
             Upgrade::of_cluster(ledger, elected.election.readable_format, &self.dispatcher.shares);
         let mut facts = ledger.term_facts(term, self.dispatcher.salt(term), upgrade.format);
         facts.extend(upgrade.facts);
+        facts.extend(self.copy_flag.facts(ledger));
         elected.conversions = upgrade.notices;
         let entry = Arc::new(ledger.first_entry(facts, clock.now().log));
         let position = LogPosition { term, number: 0 };
         elected.election.proposer.propose(Proposal::with_position(position, &entry, 0));
         self.proposed_time = self.proposed_time.max(entry.time);
+    }
+
+    /// Only a single node leads before its first entry is committed.
+    pub(crate) fn has_begun_term(&self) -> bool {
+        matches!(self.role, Role::Leading(_)) && self.committed >= self.state_machine.applied
     }
 
     /// Stops leading, if the node leads.

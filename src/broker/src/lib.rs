@@ -130,7 +130,7 @@ pub use promotion::{Promoted, check_complete, detach, promote};
 pub use recovery::RecoveryError;
 pub use refusals::{RecentRefusal, Refusal, RefusalKind, RefusalLog, RefusalWatch};
 pub use registry::ConnectionStatus;
-pub use restore::RestorePause;
+pub use restore::{CopyFlag, RestorePause};
 pub use scheduler::{JobFilter, Manage, Scheduler};
 pub use scrub::ScrubOptions;
 pub use space::DiskStatus;

@@ -11,7 +11,7 @@ use isthmus_broker::storage::verify::has_data;
 use rustix::process::{Pid, geteuid, test_kill_process};
 
 /// The lock file. It contains the id of the process that holds the lock.
-const LOCK_FILE: &str = "isthmus.lock";
+pub(crate) const LOCK_FILE: &str = "isthmus.lock";
 
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

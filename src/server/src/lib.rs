@@ -18,6 +18,7 @@ mod cloudwatch;
 mod cluster;
 mod config;
 mod connections;
+mod copies;
 mod data_dir;
 mod default_user;
 mod definitions;

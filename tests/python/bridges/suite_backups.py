@@ -1,13 +1,19 @@
 """Scheduled backups with a real MinIO, restored as backup.md describes."""
 
 import os
+import random
+import time
+from collections import Counter
 from pathlib import Path
 
 import boto3
 import pika
 import pytest
 
+import s3_backups
+import sites
 from guides import MANUAL, replaced, run_aws, run_isthmus
+from s3_backups import Backups, FaultyS3, backup_site, name_of
 from sites import REGION, Site, until
 from suite_minio import KEY, minio
 
@@ -20,14 +26,9 @@ def test_a_scheduled_backup_restores_from_minio(tmp_path: Path) -> None:
     # The last message makes a file large enough for a multipart upload.
     bodies = [os.urandom(1 << (number % 19)) for number in range(400)] + [os.urandom(20 << 20)]
     staging = tmp_path / "staging"
-    staging.mkdir()
     with minio(f"MINIO_REGION={REGION}", tmp_path) as url:
         s3 = boto3.Session(KEY, KEY, region_name=REGION).client("s3", endpoint_url=url)
-        settings = {"s3_region": REGION, "s3_endpoint": url, "s3_staging_dir": staging}
-        site = Site(tmp_path / "data", {"limits.message_bytes_max": "32 MiB"})
-        site.settings |= {f"backup.{key}": value for key, value in settings.items()}
-        site.settings["backup.s3_credentials"] = "environment"
-        site.extra_env |= {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": KEY}
+        site = backup_site(tmp_path, url, KEY)
 
         def objects() -> dict[str, int]:
             listed = s3.list_objects_v2(Bucket="backups").get("Contents", [])
@@ -72,3 +73,78 @@ def test_a_scheduled_backup_restores_from_minio(tmp_path: Path) -> None:
     ):
         channel = connection.channel()
         assert list(iter(lambda: channel.basic_get("jobs", auto_ack=True)[2], None)) == bodies
+
+
+@pytest.mark.timeout(1800)
+def test_only_whole_backups_count_when_replies_are_cut_and_delayed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sites, "PATIENCE_S", 400)
+    bodies = [os.urandom(1 << (number % 19)) for number in range(100)] + [os.urandom(20 << 20)]
+    damage = [s3_backups.LOST, s3_backups.CUT, s3_backups.CUT_WITHOUT_LENGTH, s3_backups.DELAYED]
+    errors = [reply for reply in s3_backups.REPLIES if "AccessDenied" not in reply]
+    seed, met, stalls = random.randrange(1 << 32), Counter(), ["complete"]
+    chance = random.Random(seed)
+    print("seed", seed)
+
+    def temporary(operation: str, _: str) -> str | None:
+        if operation in stalls:
+            stalls.remove(operation)
+            return s3_backups.STALLED
+        # Each operation meets each kind of damage. The listing before a backup gives up after 3 s.
+        untried = [fault for fault in damage if not met[operation, fault]]
+        fault = untried[0] if untried else chance.choice(damage + errors)
+        if chance.random() < (0.8 if operation == "list" else 0.5):
+            return None
+        met[operation, fault] += 1
+        return fault
+
+    with (
+        minio(f"MINIO_REGION={REGION}", tmp_path) as url,
+        FaultyS3(url) as proxy,
+        backup_site(tmp_path, proxy.url, KEY) as site,
+    ):
+        site.fill("jobs", bodies)
+        backups, made = Backups(site, url, KEY, "backups"), []
+        proxy.fault = temporary
+        operations = ["list", "create", "part", "complete", "put", "delete"]
+        while len(made) < 4 or not all(met[it, fault] for it in operations for fault in damage):
+            status = backups.make()
+            if status["error"]:
+                assert "cannot list" in status["error"] and not status["last"]
+                continue
+            made.append(name_of(status))
+            # `make` enables the schedule anew, so each backup is a first one, which replaces none.
+            assert backups.complete() == set(made[-2:]) and not backups.incomplete()
+        print(len(made), "backups met", met.total(), "faults")
+
+        for lied_about in "complete", "put":
+            proxy.fault = lambda it, _, at=lied_about: (
+                s3_backups.FALSE_SUCCESS if it == at else None
+            )
+            assert "is missing" in backups.make()["error"]
+            assert backups.complete() == set(made[-2:])
+
+        # A crash in the middle of an upload.
+        reached = []
+        proxy.fault = lambda it, _: (
+            reached.append(it) or (s3_backups.STALLED if it == "complete" else None)
+        )
+        time.sleep(1)
+        schedule = {"destination": "s3://backups", "interval_seconds": 366 * 86400, "keep": 1}
+        site.api("PUT", "backup-schedule", schedule)
+        until(lambda: "complete" in reached)
+        site.kill()
+        assert backups.complete() == set(made[-2:])
+        proxy.fault = lambda *_: None
+        site.start()
+        name = name_of(until(backups.status, lambda it: it["last"] and not it["running"]))
+        assert backups.complete() == {made[-1], name} and not backups.incomplete()
+        (tmp_path / name).mkdir()
+        for key in backups.objects():
+            if key.startswith(f"{name}/"):
+                (tmp_path / key).write_bytes(backups.read(key))
+
+    site.copy_secret(tmp_path / name)
+    with Site(tmp_path / name) as restored:
+        assert restored.bodies("jobs", len(bodies)) == bodies

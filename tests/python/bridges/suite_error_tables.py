@@ -1,4 +1,4 @@
-"""The classes of AWS's errors in the bridge's source, against botocore's service models."""
+"""The classes of AWS's errors in the broker's source, against botocore's service models."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,8 @@ import botocore.session
 import pytest
 from botocore.retries.standard import ThrottledRetryableChecker, TransientRetryableChecker
 
-AWS = Path(__file__).resolve().parents[3] / "src/services/bridge/src/aws"
+SOURCE = Path(__file__).resolve().parents[3] / "src"
+AWS = SOURCE / "services/bridge/src/aws"
 OPERATIONS = {
     "sqs": [
         "SendMessageBatch",
@@ -29,13 +30,22 @@ OPERATIONS = {
         "GetRecords",
     ],
     "lambda": ["Invoke"],
-    "s3": ["PutObject", "GetObject"],
+    "s3": [
+        "PutObject",
+        "GetObject",
+        "DeleteObject",
+        "ListObjectsV2",
+        "CreateMultipartUpload",
+        "UploadPart",
+        "CompleteMultipartUpload",
+        "AbortMultipartUpload",
+    ],
 }
 RETRIED = {"Server", "Transient", "Throttled"}
 
 
 def table(name):
-    source = (AWS / "errors/tables.rs").read_text()
+    source = (SOURCE / "support/outbound/src/aws/errors/tables.rs").read_text()
     body = re.search(rf"const {name.upper()}: Table = &\[(.*?)\n\];", source, re.DOTALL)[1]
     rows = re.findall(r'\("([\w.]+)", (\w+)\)', body)
     assert len(rows) == len(dict(rows)) == body.count('("')

@@ -111,7 +111,9 @@ def test_a_restore_of_either_end_leaves_no_gap_in_the_bindings(mesh, exchange, r
 
     subscribe(mesh, exchange)
     with stopped():
-        shutil.copytree(member.data_dir, tmp_path / "copy")
+        # Like a snapshot of the volume, which starts without a pause.
+        identity = shutil.ignore_patterns("DIRECTORY", "isthmus.lock")
+        shutil.copytree(member.data_dir, tmp_path / "copy", ignore=identity)
     reconnect()
     with stopped():
         shutil.rmtree(member.data_dir)

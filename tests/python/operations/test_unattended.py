@@ -94,6 +94,7 @@ def test_a_copy_leaves_the_originals_later_backups(own_isthmus, cli, tmp_path) -
     cli(f"backup-schedule enable {directory} --every 300d")
     eventually(lambda: not cli.json("backup-schedule show")["running"])
     with Broker(tmp_path / "copy") as copy:
+        Cli(copy, tmp_path)("resume-outgoing")
         wait_for_backups(copy)
     assert Path(last_backup(own_isthmus)["location"]).exists()
 

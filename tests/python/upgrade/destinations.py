@@ -27,6 +27,7 @@ class Handler(BaseHTTPRequestHandler):
             self.send_response(200 if is_accepted else 503)
             if POISON in body:
                 self.send_header("X-Amz-Function-Error", "Unhandled")
+            self.send_header("ETag", '"1"')
             self.send_header("Content-Length", "2")
             self.end_headers()
             self.wfile.write(b"{}")

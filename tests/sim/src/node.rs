@@ -209,6 +209,7 @@ fn broker_options(
         transaction_bytes_max: u64::MAX,
         cron_zone: Default::default(),
         own_exchange: None,
+        copy_flag: isthmus_broker::CopyFlag::default(),
         event_vhost: None,
         fan_out_slice: 1,
         commit_interval: Duration::from_millis(if setup.forgets { 2 } else { 0 }),

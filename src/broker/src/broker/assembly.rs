@@ -202,6 +202,7 @@ impl Assembly {
             },
             commit_interval: options.commit_interval,
             vhosts: options.vhosts.clone(),
+            copy_flag: options.copy_flag.clone(),
             timer,
             pages,
             stream_reads,

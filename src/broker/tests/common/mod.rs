@@ -149,6 +149,7 @@ impl Setup {
             transaction_bytes_max: u64::MAX,
             cron_zone: Default::default(),
             own_exchange: None,
+            copy_flag: isthmus_broker::CopyFlag::default(),
             event_vhost: None,
             fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
             commit_interval: Duration::ZERO,

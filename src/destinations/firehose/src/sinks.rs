@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_notify::{Guard, Lambda};
-use isthmus_outbound::aws::{CredentialSource, FunctionArn, Service, ServiceSettings};
+use isthmus_outbound::aws::{CredentialSource, FunctionArn, s3};
 use isthmus_outbound::{Connector, HttpClient, Network};
 
 use crate::delivery::Delivery;
@@ -21,6 +21,9 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// On a slow link, a handshake waits behind other uploads.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long an upload to S3 may make no progress.
+const S3_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `[aws.firehose]` of the configuration.
 pub struct Options {
@@ -44,7 +47,7 @@ pub struct Options {
 
 /// S3-compatible storage.
 pub struct S3Options {
-    /// Its URL. The bucket is part of the path.
+    /// Its URL.
     pub endpoint: String,
     /// The region in signatures.
     pub region: String,
@@ -67,7 +70,7 @@ pub struct Sinks {
     without_tls: Guarded,
     /// For the addresses in `domains`, which are the operator's.
     unguarded: HttpClient,
-    s3: Option<Service>,
+    s3: Option<s3::Client>,
     buckets: Vec<String>,
     lambda: Option<Lambda>,
     functions: Vec<String>,
@@ -101,14 +104,13 @@ impl Sinks {
         let Options { network, connector, guard, s3, buckets, lambda, functions, domains } =
             options;
         let s3 = s3.map(|S3Options { endpoint, region, credentials, connector }| {
-            let settings = ServiceSettings {
-                name: "s3",
+            let settings = s3::Settings {
                 region: &region,
                 endpoint: Some(&endpoint),
                 credentials,
-                response_bytes_max: 64 << 10,
+                timeout: S3_TIMEOUT,
             };
-            Service::with_connector(&network, settings, connector.with_timeout(CONNECT_TIMEOUT))
+            s3::Client::new(&network, settings, connector.with_timeout(CONNECT_TIMEOUT))
         });
         let s3 = s3.transpose().map_err(|why| Invalid::of("aws.firehose.s3_endpoint", why))?;
         let domains = domains.into_iter().map(|(name, url)| {
@@ -223,7 +225,7 @@ impl Sinks {
         })
     }
 
-    pub(crate) fn s3(&self) -> Result<&Service, Invalid> {
+    pub(crate) fn s3(&self) -> Result<&s3::Client, Invalid> {
         let fix = "No S3 storage is configured; the operator can set aws.firehose.s3_endpoint. \
                    Error records need none if ErrorOutputPrefix is !{isthmus:error-queue}";
         self.s3.as_ref().ok_or_else(|| Invalid(fix.into()))

@@ -83,9 +83,8 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
             show_findings(report);
         }
         if overview.paused_after_restore {
-            say(
-                "\nPROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused.",
-            );
+            say("\nCOPIED, PROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries \
+                 are paused.");
             say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use isthmus_aws::Endpoint;
 use isthmus_broker::storage::SharedStorage;
-use isthmus_broker::{Refusal, RefusalKind};
+use isthmus_broker::{CopyFlag, Refusal, RefusalKind};
 use isthmus_contract::Shortage;
 use isthmus_definitions::objects::parameter;
 use tokio::net::TcpStream;
@@ -63,6 +63,7 @@ impl Broker {
         storage: SharedStorage,
         users: Users,
         peers: Option<Arc<Peers>>,
+        copy_flag: CopyFlag,
     ) -> Result<Self, BrokerError> {
         config.outgoing.network()?;
         let sns = crate::sns::options(&config)?;
@@ -74,8 +75,9 @@ impl Broker {
         let (starting, recovering) = (Arc::clone(&config), users.clone());
         let started = tokio::task::spawn_blocking(move || {
             let _entered = runtime.enter();
+            let peers = peers.as_deref();
             let started =
-                start::start(&starting, &storage, &recovering, peers.as_deref(), encodings);
+                start::start(&starting, &storage, &recovering, peers, encodings, copy_flag);
             // Recovery has allocated more than the broker keeps.
             crate::memory::give_back();
             started

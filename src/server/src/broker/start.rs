@@ -7,7 +7,7 @@ use isthmus_broker::cluster::SingleOptions;
 use isthmus_broker::storage::fs::{PooledStorage, ReserveOptions, ReservedStorage};
 use isthmus_broker::storage::{self, LogOptions, RealStorage, SharedStorage, Threads};
 use isthmus_broker::{
-    BrokerOptions, Combining, HandoverOptions, PagingOptions, RecoveryError, ScrubOptions,
+    BrokerOptions, Combining, CopyFlag, HandoverOptions, PagingOptions, RecoveryError, ScrubOptions,
 };
 use isthmus_contract::model::{BindingFilters, Encodings, binding};
 
@@ -123,6 +123,7 @@ pub(super) fn start(
     users: &Users,
     peers: Option<&Peers>,
     encodings: Encodings,
+    copy_flag: CopyFlag,
 ) -> Result<isthmus_broker::Broker, BrokerError> {
     let sizes = VolumeSizes::of(config);
     let log = log_options(sizes);
@@ -139,6 +140,7 @@ pub(super) fn start(
         delivery_checks: crate::protocols::delivery_checks(config),
         on_settings: users.follow(),
         vhosts: vec![config.amqp.default_vhost.clone()],
+        copy_flag,
         outbox_bytes_max: config.limits.outbox_bytes_max.0,
         publish_bytes_max: config.limits.connection_publish_bytes_max.0,
         paging: PagingOptions {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use super::client_tls::encode_tls;
 use super::control::{Answer, Question, ask};
 use super::replica::refusal;
-use crate::config::StandbyClients;
+use crate::config::{ANY, StandbyClients};
 use crate::login_queue::LoginQueue;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
@@ -116,6 +116,18 @@ impl Clients {
     /// Whether this node serves clients itself.
     pub(crate) fn is_serving(&self) -> bool {
         self.0.as_ref().is_none_or(|way| *way.serves.borrow())
+    }
+
+    /// Whether this node is a disaster-recovery replica.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.0.as_ref().is_some_and(|way| way.is_replica)
+    }
+
+    /// Whether another node leads, and accepts a client from this one.
+    pub(crate) async fn is_leader_serving(&self) -> bool {
+        // Not as an HTTP client, which the leader of a drained cluster accepts too.
+        let peer = Peer::plain(([127, 0, 0, 1], 0).into());
+        self.leader(ANY.plain.name, &peer).await.is_some_and(|leader| leader.is_ok())
     }
 
     /// Why this node refuses clients, if it is a replica or its cluster is drained.

@@ -1,9 +1,10 @@
 //! `[backup]` and `[trash]`
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use isthmus_admin::BackupS3;
-use isthmus_outbound::aws::{Service, ServiceSettings};
+use isthmus_outbound::aws::{Environment, s3};
 
 use super::aws::Url;
 use super::aws::cloudwatch::credentials;
@@ -35,6 +36,9 @@ settings! {
     }
 }
 
+/// How long a request to S3 may make no progress.
+const S3_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A setting in `[backup]` that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("backup: {0}")]
@@ -53,15 +57,17 @@ pub(crate) fn s3(config: &Config) -> Result<Option<BackupS3>, BackupError> {
     }
     let failed = |why: &dyn std::fmt::Display| BackupError(why.to_string());
     let network = config.outgoing.network().map_err(|why| failed(&why))?;
-    let settings = ServiceSettings {
-        name: "s3",
+    let credentials = Some(s3_credentials.parse().map_err(BackupError)?);
+    let connector = Environment::of(&network, credentials.as_ref()).connector(None);
+    let connector = connector.map_err(|why| failed(&why))?;
+    let settings = s3::Settings {
         region: s3_region,
         endpoint: Some(&*s3_endpoint.0).filter(|url| !url.is_empty()),
-        credentials: Some(s3_credentials.parse().map_err(BackupError)?),
-        response_bytes_max: 4 << 20,
+        credentials,
+        timeout: S3_TIMEOUT,
     };
     Ok(Some(BackupS3 {
-        service: Service::new(&network, settings).map_err(|why| failed(&why))?,
+        client: s3::Client::new(&network, settings, connector).map_err(|why| failed(&why))?,
         staging_dir: std::path::absolute(s3_staging_dir)
             .map_err(|why| failed(&format!("s3_staging_dir: {why}")))?,
     }))

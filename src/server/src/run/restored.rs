@@ -35,9 +35,9 @@ async fn monitor(broker: &Broker, resumes: bool) {
                 }
             }
             Some(Some(_)) => tracing::warn!(
-                "PROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused. \
-                 Once the original broker is stopped, run `isthmus resume-outgoing` or start with \
-                 --resume-outgoing"
+                "COPIED, PROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are \
+                 paused. Once the original broker is stopped, run `isthmus resume-outgoing` or \
+                 start with --resume-outgoing"
             ),
             None => {}
         }

@@ -25,6 +25,7 @@ use crate::cloudwatch::Exporter;
 use crate::cluster::{self, Clients, Peers};
 use crate::config::{Config, HTTP, PROMETHEUS};
 use crate::connections::Connections;
+use crate::copies;
 use crate::definitions::{self, Definitions};
 use crate::encryption::Monitor;
 use crate::listeners::{Accepting, ClientListeners, Listening, Proxies, serve_for_peers};
@@ -109,9 +110,10 @@ impl Server {
         if let Some(peers) = &peers {
             form(peers, manager).await?;
         }
-        let storage = Arc::clone(&data_dir.storage);
+        let (storage, copy_flag) = (Arc::clone(&data_dir.storage), data_dir.copy_flag.clone());
         let broker =
-            Broker::start(Arc::clone(&config), storage, users.clone(), peers.clone()).await?;
+            Broker::start(Arc::clone(&config), storage, users.clone(), peers.clone(), copy_flag)
+                .await?;
         if let Some(tls) = &tls {
             tls.attach(broker.inner());
         }
@@ -191,6 +193,7 @@ impl Server {
         )
         .spawn_in(&mut server.background);
         server.clients = clients.clone();
+        server.adopt_copy().await;
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
         server.watch_keys();
@@ -284,6 +287,20 @@ impl Server {
             serves,
         });
         Ok(clients)
+    }
+
+    /// Makes a copied data directory an ordinary one. A member must first wait for a leader.
+    async fn adopt_copy(&mut self) {
+        if !self.data_dir.copy_flag.is_set() {
+            return;
+        }
+        let (flag, path) = (self.data_dir.copy_flag.clone(), self.config.data_dir().to_owned());
+        let adopting = copies::adopt(flag, path, self.broker.inner().clone(), self.clients.clone());
+        if self.peers.is_some() {
+            isthmus_tasks::reported("copied-data", adopting).spawn_in(&mut self.background);
+        } else {
+            adopting.await;
+        }
     }
 
     fn accept_clients(

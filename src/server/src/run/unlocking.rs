@@ -11,6 +11,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::routing::any;
 use isthmus_admin::{Admin, Metrics, Snapshot, Status};
+use isthmus_broker::CopyFlag;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::storage::encryption::Mode;
 use serde_json::json;
@@ -46,6 +47,8 @@ pub(super) struct Unlocked {
     pub(super) storage: SharedStorage,
     /// `None` if no master key is configured.
     pub(super) master: Option<Master>,
+    /// Set if the directory is a copy.
+    pub(super) copy_flag: CopyFlag,
     /// Locked until this is dropped.
     _data_dir: Arc<DataDir>,
 }
@@ -115,8 +118,10 @@ impl Locked {
                 encryption::unlock_when_available(&storage, master, mode, lock, on_wait).await?;
             encryption::log_state(&*storage);
         }
+        // First, because it reads when the lock file was last written.
+        let copy_flag = crate::copies::detect(config.data_dir())?;
         data_dir.write_process_id()?;
-        Ok(Unlocked { storage, master, _data_dir: data_dir })
+        Ok(Unlocked { storage, master, copy_flag, _data_dir: data_dir })
     }
 }
 

@@ -57,7 +57,7 @@ class EndpointHandler(BaseHTTPRequestHandler):
         request = Request(self.path, self.headers, self.rfile.read(int(self.headers["content-length"])))
         status, answer = self.server.answer(request)
         self.server.received.put(request)
-        body = json.dumps(answer).encode()
+        body = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
         with contextlib.suppress(OSError):
             self.send_response(status)
             self.send_header("set-cookie", "indexer=7; Path=/")

@@ -12,21 +12,22 @@ from .streams import DeliveryStream, client, to_bucket
 
 
 @pytest.mark.parametrize(
-    ("code", "counts"),
+    ("status", "code", "counts"),
     [
-        ("KMS.ThrottlingException", {"delivered": 1, "error_records": 0}),
-        ("AccessDenied", {"delivered": 0, "error_records": 1}),
+        (400, "KMS.ThrottlingException", {"delivered": 1, "error_records": 0}),
+        (200, "InternalError", {"delivered": 1, "error_records": 0, "failed_attempts": 1}),
+        (400, "AccessDenied", {"delivered": 0, "error_records": 1}),
     ],
 )
 def test_only_a_refusal_ends_the_retries(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: str, counts: dict[str, int]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, code: str, counts: dict[str, int]
 ) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
-    failures = [(400, f"<Error><Code>{code}</Code></Error>")]
+    failures = [(status, f"<Error><Code>{code}</Code></Error>".encode())]
 
-    def answer(_: Request) -> tuple[int, str]:
-        return failures.pop() if failures else (200, "")
+    def answer(_: Request) -> tuple[int, bytes]:
+        return failures.pop() if failures else (200, b"")
 
     query = {"MetadataExtractionQuery": "{n: .n}", "JsonParsingEngine": "JQ-1.6"}
     bucket = to_bucket(

@@ -47,6 +47,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         transaction_bytes_max: u64::MAX,
         cron_zone: Default::default(),
         own_exchange: None,
+        copy_flag: isthmus_broker::CopyFlag::default(),
         event_vhost: None,
         fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
         commit_interval: std::time::Duration::ZERO,

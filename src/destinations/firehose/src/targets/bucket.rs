@@ -1,18 +1,11 @@
 //! The settings of a bucket, and the objects that follow from them.
 
-use std::time::Duration;
-
-use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
-use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
-use hyper::{Request, Response};
-use isthmus_outbound::aws::{PAYLOAD_HASH, Service, payload_hash};
+use hyper::header::{CONTENT_ENCODING, HeaderName, HeaderValue};
+use isthmus_outbound::aws::s3;
 use jiff::tz::TimeZone;
-use md5::{Digest, Md5};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use super::{header, responded};
+use super::header;
 use crate::compression::Compression;
 use crate::plan::{Id, timestamp};
 use crate::prefix::{Prefix, Values};
@@ -20,29 +13,8 @@ use crate::retries::Problem;
 use crate::settings::text;
 use crate::{Invalid, Plan};
 
-const ESCAPED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-/// How long an upload may make no progress.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The errors of S3 and MinIO that concern the key.
-const INVALID_KEY: [&str; 4] =
-    ["InvalidURI", "KeyTooLongError", "XMinioInvalidObjectName", "XMinioInvalidResourceName"];
-
-/// Errors with status 400 or 403 that concern the link, the broker's credentials or throttling, not a
-/// partition.
-const TEMPORARY: [&str; 9] = [
-    "ExpiredToken",
-    "IncompleteBody",
-    "InvalidAccessKeyId",
-    "KMS.KMSInternalException",
-    "KMS.ThrottlingException",
-    "RequestTimeTooSkewed",
-    "RequestTimeout",
-    "SignatureDoesNotMatch",
-    "ThrottlingException",
-];
+const ENCRYPTION: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
+const KMS_KEY: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
 
 /// The `ErrorOutputPrefix` that keeps error records in the broker. SDKs cannot omit the bucket.
 const ERROR_QUEUE: &str = "!{isthmus:error-queue}";
@@ -136,30 +108,23 @@ impl Bucket {
 
     /// Hashes `body`, so it belongs on a blocking thread.
     pub(crate) fn object(&self, key: &str, body: Vec<u8>, compression: Compression) -> Object {
-        let path = format!("/{}/{}", self.name, utf8_percent_encode(key, ESCAPED));
-        let mut head = Request::put(path)
-            .header(CONTENT_TYPE, "application/octet-stream")
-            .header(CONTENT_LENGTH, body.len())
-            .header(PAYLOAD_HASH, payload_hash(&body))
-            // Buckets with Object Lock require it.
-            .header("content-md5", BASE64_STANDARD.encode(Md5::digest(&body)));
+        let mut request = s3::Request::put_object(key, body.into());
         if let Some(encoding) = compression.content_encoding() {
-            head = head.header(CONTENT_ENCODING, encoding);
+            request.add_header(CONTENT_ENCODING, HeaderValue::from_static(encoding));
         }
         if let Some(key) = &self.kms_key {
-            head = head
-                .header("x-amz-server-side-encryption", "aws:kms")
-                .header("x-amz-server-side-encryption-aws-kms-key-id", key);
+            request.add_header(ENCRYPTION, HeaderValue::from_static("aws:kms"));
+            request.add_header(KMS_KEY, key.clone());
         }
-        let request = head.body(body.into()).expect("the path is escaped");
-        Object { url: format!("s3://{}/{key}", self.name), request }
+        Object { url: format!("s3://{}/{key}", self.name), bucket: self.name.clone(), request }
     }
 }
 
 /// An object that is ready for uploading.
 pub(crate) struct Object {
     pub(crate) url: String,
-    request: Request<Bytes>,
+    bucket: String,
+    request: s3::Request<()>,
 }
 
 /// A failed upload.
@@ -171,35 +136,18 @@ pub(crate) struct PutFailure {
 
 impl Object {
     pub(crate) fn size(&self) -> usize {
-        self.request.body().len()
+        self.request.body_bytes()
     }
 
     /// Makes one attempt.
-    pub(crate) async fn put(&self, s3: &Service) -> Result<(), PutFailure> {
-        let problem =
-            |why: &str| Problem::new("S3.PutFailed", format!("cannot write {}: {why}", self.url));
-        match s3.transfer(self.request.clone(), TIMEOUT).await {
-            Ok(response) if response.status().is_success() => Ok(()),
-            Ok(response) => {
-                let code = error_code(&response);
-                let problem = problem(&responded("S3", &response, code, ""));
-                let is_refusal =
-                    matches!(response.status().as_u16(), 400 | 403) && !TEMPORARY.contains(&code);
-                Err(PutFailure {
-                    problem: problem.final_if(INVALID_KEY.contains(&code)),
-                    is_refusal,
-                })
+    pub(crate) async fn put(&self, s3: &s3::Client) -> Result<(), PutFailure> {
+        s3.send(&self.bucket, &self.request).await.map_err(|error| {
+            let problem =
+                Problem::new("S3.PutFailed", format!("cannot write {}: {error}", self.url));
+            PutFailure {
+                problem: problem.final_if(error.is_invalid_object()),
+                is_refusal: error.is_refusal(),
             }
-            Err(error) => {
-                Err(PutFailure { problem: problem(&error.to_string()), is_refusal: false })
-            }
-        }
+        })
     }
-}
-
-/// The rest of an error is left out: it may quote the request with its session token.
-fn error_code(response: &Response<Bytes>) -> &str {
-    let body = std::str::from_utf8(response.body()).unwrap_or_default();
-    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
-    code.map_or("", |(code, _)| code)
 }

@@ -9,8 +9,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Builder;
 use hyper::{Method, Request, Response};
 use isthmus_outbound::HttpClient;
-use isthmus_outbound::aws::{CredentialSource, Signer};
-use percent_encoding::utf8_percent_encode;
+use isthmus_outbound::aws::{CredentialSource, Signer, s3};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 
 use super::errors::{Api, Error};
 use super::exchange::exchange;
-use super::shapes::{BatchRequest, BatchResult, ESCAPED, Form, QueueResponse, topic_attributes};
+use super::shapes::{BatchRequest, BatchResult, Form, QueueResponse, topic_attributes};
 use crate::context::Context;
 use crate::definition::{Bucket, Credentials, Service};
 use crate::end::Failure;
@@ -123,20 +122,9 @@ impl Client {
         .map_err(|_| Error::unreadable())
     }
 
-    pub(super) async fn s3(
-        &self,
-        method: Method,
-        bucket: &Bucket,
-        key: &str,
-        body: Bytes,
-    ) -> Result<Bytes, Error> {
-        const IN_PATH: &percent_encoding::AsciiSet = &ESCAPED.remove(b'/');
-        let url = format!("{}/{}", bucket.url, utf8_percent_encode(key, IN_PATH));
-        let head = Request::builder()
-            .method(method)
-            .uri(url)
-            .header(CONTENT_TYPE, "application/octet-stream");
-        self.call(Api::S3, head, body, Duration::ZERO).await
+    pub(super) async fn s3<T>(&self, bucket: &Bucket, request: s3::Request<T>) -> Result<T, Error> {
+        let http = request.to_http(&bucket.url.to_string())?;
+        Ok(request.read(&self.send(Api::S3, http, Duration::ZERO).await?)?)
     }
 
     /// Sends a request to Lambda, whose URI is a path. No status is an error.
@@ -194,9 +182,18 @@ impl Client {
         body: Bytes,
         wait: Duration,
     ) -> Result<Response<Bytes>, Error> {
-        let mut request = head
+        let request = head
             .body(body)
             .map_err(|error| Error::new("invalid request", &error.to_string(), true))?;
+        self.send(api, request, wait).await
+    }
+
+    async fn send(
+        &self,
+        api: Api,
+        mut request: Request<Bytes>,
+        wait: Duration,
+    ) -> Result<Response<Bytes>, Error> {
         let (trace, mut is_first) = (request.headers_mut().remove(TRACE_ID), true);
         loop {
             let (mut signed, began) =

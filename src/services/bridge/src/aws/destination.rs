@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::Method;
+use isthmus_outbound::aws::s3;
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -107,7 +107,7 @@ impl AwsDestination {
             let pointer = json!([POINTER_CLASS, { "s3BucketName": bucket.name, "s3Key": key }]);
             entry = build(Some(pointer.to_string()));
             if entry.is_ok() {
-                self.client.s3(Method::PUT, bucket, &key, text.into()).await?;
+                self.client.s3(bucket, s3::Request::put_object(&key, text.into())).await?;
             }
         }
         Ok(entry.and_then(|entry| match entry.bytes {

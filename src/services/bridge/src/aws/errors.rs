@@ -1,103 +1,13 @@
-//! AWS's errors, in the classes that decide what a bridge does next.
-
-mod tables;
+//! What a bridge does after an error of AWS.
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
-use isthmus_outbound::aws::lambda_error_code;
-use serde::Deserialize;
+pub(crate) use isthmus_outbound::aws::errors::Api;
+use isthmus_outbound::aws::errors::{Class, ServiceError, first_line};
+use isthmus_outbound::aws::s3;
 
 use crate::end::{Cause, Failure, Verdict};
 use crate::meter::State;
-
-/// The parameters that are the same in every request.
-const DESTINATION: [&str; 5] = ["TopicArn", "TargetArn", "Topic Name", "QueueUrl", "StreamARN"];
-
-/// A service that bridges call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Api {
-    #[default]
-    Sqs,
-    Sns,
-    Kinesis,
-    Lambda,
-    S3,
-}
-
-/// Who is at fault, and whether a retry can succeed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
-    /// The service asks for a lower rate.
-    Throttled,
-    /// The service has failed, and may have carried out the request.
-    Server,
-    /// The service has not carried out the request, but may do so later.
-    Transient,
-    /// An operator must fix the credentials, the resource or its key.
-    Configuration,
-    /// A message is invalid, and will never be accepted.
-    Message,
-    /// The request is invalid. Only the error's text can tell whether a message is the cause.
-    Parameter,
-}
-
-impl Api {
-    pub(super) fn signing_name(self) -> &'static str {
-        match self {
-            Api::Sqs => "sqs",
-            Api::Sns => "sns",
-            Api::Kinesis => "kinesis",
-            Api::Lambda => "lambda",
-            Api::S3 => "s3",
-        }
-    }
-
-    fn class_of(self, code: &str) -> Option<Class> {
-        let table = match self {
-            Api::Sqs => tables::SQS,
-            Api::Sns => tables::SNS,
-            Api::Kinesis => tables::KINESIS,
-            Api::Lambda => tables::LAMBDA,
-            Api::S3 => tables::S3,
-        };
-        let row = table.iter().chain(tables::COMMON).find(|(known, _)| *known == code);
-        row.map(|(_, class)| *class).or(code.starts_with("KMS.").then_some(Class::Configuration))
-    }
-
-    /// Whether the `text` of a [`Class::Parameter`] names a part of a message.
-    fn names_message(self, text: &str) -> bool {
-        let parts: &[&str] = match self {
-            Api::Sqs | Api::Sns => &["message"],
-            Api::Kinesis => &[".member.data", "record size"],
-            Api::Lambda | Api::S3 => &[],
-        };
-        let text = text.to_ascii_lowercase();
-        parts.iter().any(|part| text.contains(part))
-    }
-}
-
-impl Class {
-    /// For a code that no table has. A proxy's 403 may be about the content of a request.
-    fn of_status(status: StatusCode, has_code: bool) -> Class {
-        match status.as_u16() {
-            429 => Class::Throttled,
-            408 => Class::Transient,
-            413 => Class::Message,
-            500.. => Class::Server,
-            403 if !has_code => Class::Parameter,
-            401..=410 => Class::Configuration,
-            _ => Class::Parameter,
-        }
-    }
-
-    /// No message is blamed for an error that the service calls its own.
-    fn given(self, is_senders_fault: bool) -> Class {
-        match self {
-            Class::Message | Class::Parameter if !is_senders_fault => Class::Server,
-            class => class,
-        }
-    }
-}
 
 /// Why a request, or an entry of a batch, has failed.
 #[derive(Debug)]
@@ -108,31 +18,6 @@ pub(crate) struct Error {
     /// Whether the request may have been carried out.
     pub(super) is_in_doubt: bool,
     is_final: bool,
-}
-
-/// An error's body: JSON from SQS, XML from S3, and from SNS the same within `<Error>`.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Details {
-    #[serde(alias = "__type")]
-    code: String,
-    #[serde(alias = "message")]
-    message: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Wrapped {
-    error: Details,
-}
-
-fn without_namespace(code: &str) -> &str {
-    code.rsplit('#').next().unwrap_or(code).trim_start_matches("AWS.SimpleQueueService.")
-}
-
-/// Further lines may quote the request, with its session token.
-fn first_line(message: &str) -> &str {
-    message.lines().next().unwrap_or_default()
 }
 
 impl Error {
@@ -181,35 +66,19 @@ impl Error {
 
     /// The error of one entry in the response to a batch.
     pub(super) fn of_entry(api: Api, code: &str, message: &str, is_senders_fault: bool) -> Error {
-        let (code, message) = (without_namespace(code), first_line(message));
-        let class = match api.class_of(code).unwrap_or(Class::Parameter).given(is_senders_fault) {
-            Class::Parameter if names_destination(message) => Class::Configuration,
-            Class::Parameter => Class::Message,
-            class => class,
-        };
-        Error::of_class(class, code, message)
+        let error = ServiceError::of_entry(api, code, message, is_senders_fault);
+        Error::of_class(error.class, &error.code, &error.message)
     }
 
     /// The error in a response. A body that is not one of AWS's is not shown.
     pub(crate) fn of_response(api: Api, response: &Response<Bytes>) -> Error {
-        let (status, body) = (response.status(), &response.body()[..]);
-        let mut details: Details = (serde_json::from_slice(body).ok())
-            .or_else(|| quick_xml::de::from_reader(body).ok().map(|all: Wrapped| all.error))
-            .or_else(|| quick_xml::de::from_reader(body).ok())
-            .unwrap_or_default();
-        if api == Api::Lambda {
-            details.code = lambda_error_code(response).unwrap_or_default();
-        }
-        let (code, message) = (without_namespace(&details.code), first_line(&details.message));
-        let known = api.class_of(code);
-        let class = known.unwrap_or_else(|| Class::of_status(status, !code.is_empty()));
-        let class = match class.given(!status.is_server_error()) {
-            Class::Parameter if names_destination(message) => Class::Configuration,
-            Class::Parameter if known.is_some() && api.names_message(message) => Class::Message,
-            class => class,
-        };
-        let code = if code.is_empty() { format!("HTTP {status}") } else { code.to_owned() };
-        Error { is_in_doubt: class == Class::Server, ..Error::of_class(class, &code, message) }
+        Error::of_status(response.status(), ServiceError::of_response(api, response))
+    }
+
+    fn of_status(status: StatusCode, error: ServiceError) -> Error {
+        let ServiceError { code, message, class } = error;
+        let code = if code.is_empty() { format!("HTTP {status}") } else { code };
+        Error { is_in_doubt: class == Class::Server, ..Error::of_class(class, &code, &message) }
     }
 
     /// Sets the verdicts at the `places` of a request that has failed as a whole.
@@ -241,16 +110,21 @@ impl Error {
     }
 }
 
-fn names_destination(text: &str) -> bool {
-    DESTINATION.iter().any(|name| text.contains(name))
-}
-
 impl From<isthmus_outbound::Error> for Error {
     fn from(error: isthmus_outbound::Error) -> Error {
         use isthmus_outbound::Error::{Broken, TimedOut};
         let is_in_doubt = matches!(error, Broken(_) | TimedOut(_));
         let cause = if is_in_doubt { Cause::Unknown } else { Cause::Outage };
         Error { is_in_doubt, ..Error::in_doubt(Failure::from(error).caused_by(cause)) }
+    }
+}
+
+impl From<s3::Error> for Error {
+    fn from(error: s3::Error) -> Error {
+        match error {
+            s3::Error::Exchange(error) => Error::of_exchange(Api::S3, error),
+            s3::Error::Response(status, error) => Error::of_status(status, error),
+        }
     }
 }
 

@@ -2,9 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use hyper::Method;
+use isthmus_outbound::aws::s3;
 
 use super::client::Client;
 use super::errors::Error;
@@ -54,7 +53,7 @@ async fn fetch(client: &Client, inbound: &mut Inbound) -> Result<(), Error> {
     {
         return Ok(());
     }
-    let problem = match client.s3(Method::GET, bucket, &key, Bytes::new()).await {
+    let problem = match client.s3(bucket, s3::Request::get_object(&key)).await {
         Ok(payload) if payload.len() as u64 <= client.cx.shared.message_bytes_max => {
             inbound.set_payload(payload);
             client.objects_read.fetch_add(1, Ordering::Relaxed);

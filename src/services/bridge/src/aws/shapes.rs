@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::errors::{Api, Error};
 
 /// All but the unreserved characters of URLs.
-pub(super) const ESCAPED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The type and the value of a message attribute.
 #[derive(Default, Deserialize)]

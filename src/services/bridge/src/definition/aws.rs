@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use isthmus_api::frameworks::FRAMEWORKS_KEY;
-use isthmus_outbound::aws::{CredentialSource, FunctionArn, is_region, standard_endpoint};
+use isthmus_outbound::aws::{CredentialSource, FunctionArn, is_region, s3, standard_endpoint};
 
 use super::keys::Keys;
 use super::uri::{HTTP, is_plain};
@@ -240,16 +240,12 @@ impl Bucket {
     }
 
     pub(super) fn under(name: &str, endpoint: &Uri) -> Result<Bucket, String> {
-        let url = format!("{}/{name}", endpoint.to_string().trim_end_matches('/'));
+        let url = s3::Endpoint::Custom(endpoint.to_string()).bucket_url(name);
         Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)?, is_standard: false })
     }
 
     pub(super) fn at_aws(name: &str, endpoint: &str) -> Result<Bucket, String> {
-        // S3's certificates do not cover names with dots.
-        let url = match name.contains('.') {
-            true => format!("{endpoint}/{name}"),
-            false => endpoint.replacen("://", &format!("://{name}."), 1),
-        };
+        let url = s3::Endpoint::Regional(endpoint.to_owned()).bucket_url(name);
         Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)?, is_standard: true })
     }
 }

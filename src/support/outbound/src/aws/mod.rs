@@ -3,10 +3,12 @@
 
 mod credentials;
 mod endpoints;
+pub mod errors;
 mod files;
 mod hashes;
 pub mod kpl;
 mod lambda;
+pub mod s3;
 mod service;
 
 use std::fmt;

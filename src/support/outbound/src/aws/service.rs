@@ -9,7 +9,8 @@ use super::{CredentialSource, Environment, Signer, is_region};
 use crate::http::Origin;
 use crate::{Connector, Error, HttpClient, Network, Pending};
 
-type Exchange = fn(&HttpClient, Request<Bytes>, Duration) -> Pending<'_, Response<Bytes>>;
+pub(super) type Exchange =
+    fn(&HttpClient, Request<Bytes>, Duration) -> Pending<'_, Response<Bytes>>;
 
 /// Which service a [`Service`] calls, and as whom.
 #[derive(Clone, Debug)]
@@ -82,7 +83,7 @@ impl Service {
     /// If there are no credentials, or there is no response within `timeout`. No status is an error.
     #[inline(never)]
     pub fn send(&self, request: Request<Bytes>, timeout: Duration) -> Pending<'_, Response<Bytes>> {
-        self.signed(request, timeout, HttpClient::send)
+        self.at_endpoint(request, timeout, HttpClient::send)
     }
 
     /// As [`Service::send`], with the timeout of [`HttpClient::transfer`].
@@ -95,10 +96,10 @@ impl Service {
         request: Request<Bytes>,
         timeout: Duration,
     ) -> Pending<'_, Response<Bytes>> {
-        self.signed(request, timeout, HttpClient::transfer)
+        self.at_endpoint(request, timeout, HttpClient::transfer)
     }
 
-    fn signed(
+    fn at_endpoint(
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
@@ -108,6 +109,18 @@ impl Service {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             let uri = format!("{}{path}", self.endpoint).parse::<Uri>();
             *request.uri_mut() = uri.map_err(|error| Error::Invalid(error.to_string()))?;
+            self.signed(request, timeout, send).await
+        })
+    }
+
+    /// Sends a request whose URI is absolute.
+    pub(super) fn signed(
+        &self,
+        request: Request<Bytes>,
+        timeout: Duration,
+        send: Exchange,
+    ) -> Pending<'_, Response<Bytes>> {
+        Box::pin(async move {
             let Some(signer) = &self.signer else {
                 return send(&self.http, request, timeout).await;
             };

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use rustix::fs::{Access, access, statvfs};
 
-use super::names::{Names, kept};
+use super::names::{Names, Retention};
 use crate::api::findings::words::bytes;
 
 /// The suffix of a backup that is being written or deleted.
@@ -82,17 +82,15 @@ pub(super) fn check_space(directory: &Path, data_dir: &Path, space: &Space) -> R
 
 /// The directories of this cluster's backups that end with `suffix`, by their names without it.
 fn list(directory: &Path, names: &Names, suffix: &str) -> Result<BTreeSet<String>, String> {
-    let mut found = BTreeSet::new();
+    let mut directories = Vec::new();
     for entry in fs::read_dir(directory).map_err(failed(directory))? {
         let entry = entry.map_err(failed(directory))?;
-        if let Some((name, rest)) = entry.file_name().to_str().and_then(|text| names.split(text))
-            && rest == suffix
-            && entry.file_type().is_ok_and(|kind| kind.is_dir())
-        {
-            found.insert(name.to_owned());
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            directories.extend(entry.file_name().into_string().ok());
         }
     }
-    Ok(found)
+    let own = names.own(&directories).into_iter().filter(|(_, rest)| *rest == suffix);
+    Ok(own.map(|(name, _)| name.to_owned()).collect())
 }
 
 fn partial(directory: &Path, name: &str) -> PathBuf {
@@ -111,11 +109,10 @@ pub(super) fn remove_partial(directory: &Path, names: &Names) -> Result<(), Stri
 pub(super) fn apply_retention(
     directory: &Path,
     names: &Names,
-    latest: &str,
-    keep: u32,
+    retention: &Retention,
 ) -> Result<(), String> {
     let complete = list(directory, names, "")?;
-    let kept = kept(&complete, latest, keep);
+    let kept = retention.kept(&complete);
     for name in complete.iter().filter(|name| !kept.contains(name.as_str())) {
         // Renamed first, so that a half-deleted backup does not look complete.
         fs::rename(directory.join(name), partial(directory, name)).map_err(failed(directory))?;

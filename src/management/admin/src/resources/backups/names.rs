@@ -14,7 +14,7 @@ const TERMS_MAX: usize = 1000;
 
 /// The terms that have made backups, oldest first: each one's random tag, and its latest name.
 ///
-/// A copy of the data directory has the same cluster ID, but not what the original adds to this.
+/// A restored or copied broker has the same cluster ID, and begins without them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Terms(Vec<(String, String)>);
 
@@ -34,7 +34,7 @@ impl Names {
 
     /// A name for a new backup. Store [`Names::terms`] before it is used.
     pub(super) fn add(&mut self, ms: u64, term_tag: u32) -> String {
-        let (time, tag) = (utc(ms).strftime("%Y%m%dT%H%M%SZ"), format!("{term_tag:08x}"));
+        let (time, tag) = (utc(ms).strftime("%Y%m%dT%H%M%SZ"), tag(term_tag));
         let name = format!("{}{time}-{tag}", self.prefix);
         let terms = &mut self.terms.0;
         let before = terms.pop_if(|(last, _)| *last == tag).map(|(_, latest)| latest);
@@ -43,65 +43,131 @@ impl Names {
         name
     }
 
-    /// The own backup's name with which `text` begins, and the rest.
-    pub(super) fn split<'t>(&self, text: &'t str) -> Option<(&'t str, &'t str)> {
+    /// The name of a backup with this cluster's ID with which `text` begins, and the rest.
+    fn split<'t>(&self, text: &'t str) -> Option<(&'t str, &'t str)> {
         let variable = text.strip_prefix(&self.prefix)?.get(..SHAPE.len())?;
         let fits = |(byte, shape): (u8, u8)| match shape {
             b'0' => byte.is_ascii_digit(),
             b'x' => byte.is_ascii_hexdigit(),
             _ => byte == shape,
         };
-        let (name, rest) = text.split_at(self.prefix.len() + SHAPE.len());
-        let made =
-            |(tag, latest): &(String, String)| name.ends_with(tag) && name <= latest.as_str();
-        (variable.bytes().zip(SHAPE.bytes()).all(fits) && self.terms.0.iter().any(made))
-            .then_some((name, rest))
+        let is_name = variable.bytes().zip(SHAPE.bytes()).all(fits);
+        is_name.then(|| text.split_at(self.prefix.len() + SHAPE.len()))
+    }
+
+    /// The position of the term that has made the backup `name`.
+    fn term_of(&self, name: &str) -> Option<usize> {
+        self.terms
+            .0
+            .iter()
+            .rposition(|(tag, latest)| name.ends_with(tag) && name <= latest.as_str())
+    }
+
+    /// Those of a destination's entries that this cluster may delete, split into a backup's name and
+    /// the rest.
+    ///
+    /// A broker on a snapshot of a volume remembers the original's terms, and cannot know that it is a
+    /// copy. A newer backup that it has not made shows that another broker continues from those
+    /// terms, so their backups are left alone.
+    pub(super) fn own<'t>(
+        &self,
+        entries: impl IntoIterator<Item = &'t String>,
+    ) -> Vec<(&'t str, &'t str)> {
+        let mut found = Vec::from_iter(entries.into_iter().filter_map(|entry| self.split(entry)));
+        let names = found.iter().map(|(name, _)| *name);
+        let newest_foreign = names.filter(|name| self.term_of(name).is_none()).max();
+        let terms = &self.terms.0;
+        // The last term is the current one, which no other broker shares.
+        let is_own = |at: usize| at + 1 == terms.len() || Some(&*terms[at].1) > newest_foreign;
+        found.retain(|(name, _)| self.term_of(name).is_some_and(is_own));
+        found
     }
 }
 
-/// The newest `keep` of the complete backups. `latest` is always among them, even if the clock was set back.
-pub(super) fn kept<'n>(
-    complete: &'n BTreeSet<String>,
-    latest: &'n str,
+fn tag(term_tag: u32) -> String {
+    format!("{term_tag:08x}")
+}
+
+/// Which of the complete backups stay.
+#[derive(Clone)]
+pub(super) struct Retention {
+    /// The last one that this term has completed at the destination. Without it, all stay.
+    latest: Option<String>,
     keep: u32,
-) -> BTreeSet<&'n str> {
-    let others = complete.iter().rev().map(String::as_str).filter(|name| *name != latest);
-    std::iter::once(latest).chain(others).take(keep as usize).collect()
+}
+
+impl Retention {
+    /// Before a backup. `last` is the location of the previous one.
+    pub(super) fn new(last: Option<&str>, term_tag: u32, keep: u32) -> Retention {
+        let name = last.and_then(|location| location.rsplit('/').next());
+        let latest = name.filter(|name| name.ends_with(&tag(term_tag))).map(str::to_owned);
+        Retention { latest, keep }
+    }
+
+    /// After the backup `name`. A term's first backup replaces none: if this broker runs on a
+    /// snapshot, the original then has time to make the backup that [`Names::own`] looks for.
+    pub(super) fn after(self, name: String) -> Retention {
+        Retention { keep: self.keep + u32::from(self.latest.is_none()), latest: Some(name) }
+    }
+
+    /// The newest of `complete`. The latest is always among them, even if the clock was set back.
+    pub(super) fn kept<'n>(&self, complete: &'n BTreeSet<String>) -> BTreeSet<&'n str> {
+        let newest_first = complete.iter().rev().map(String::as_str);
+        let Some(latest) = self.latest.as_ref().and_then(|name| complete.get(name)) else {
+            return newest_first.collect();
+        };
+        let others = newest_first.filter(|name| *name != latest.as_str());
+        std::iter::once(latest.as_str()).chain(others).take(self.keep as usize).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn own(names: &Names, entries: &[String]) -> Vec<String> {
+        names.own(entries).into_iter().map(|(name, _)| name.to_owned()).collect()
+    }
+
     #[test]
     fn only_own_names_are_recognized() {
         let mut names = Names::of("a", Terms::default());
         let name = names.add(86_400_000 + 3_723_004, 1);
         assert_eq!(name, "isthmus-ca978112-19700102T010203Z-00000001");
-        assert_eq!(names.split(&format!("{name}.partial")), Some((&*name, ".partial")));
-        let foreign = Names::of("b", Terms::default()).add(0, 1);
-        for other in
-            [&*foreign, "isthmus-ca978112-before-the-upgrade-00000001", "isthmus-ca978112-1"]
-        {
-            assert_eq!(names.split(other), None, "{other}");
-        }
+        let entries = [
+            format!("{name}.partial"),
+            Names::of("b", Terms::default()).add(0, 1),
+            "isthmus-ca978112-before-the-upgrade-00000001".to_owned(),
+            "isthmus-ca978112-1".to_owned(),
+        ];
+        assert_eq!(names.own(&entries), [(&*name, ".partial")]);
     }
 
     #[test]
-    fn a_copy_and_its_original_share_only_earlier_backups() {
+    fn a_snapshot_leaves_the_backups_that_it_shares_with_its_original() {
         let mut original = Names::of("a", Terms::default());
         let shared = original.add(1000, 1);
         let mut copy = original.clone();
-        let names = [shared, original.add(2000, 1), original.add(3000, 2), copy.add(3000, 3)];
-        let owned = |by: &Names| names.each_ref().map(|name| by.split(name).is_some());
-        assert_eq!(owned(&original), [true, true, true, false]);
-        assert_eq!(owned(&copy), [true, false, false, true]);
+        let all = [shared, original.add(2000, 1), copy.add(3000, 2)];
+        assert_eq!(own(&original, &all), all[..2]);
+        assert_eq!(own(&copy, &all), all[2..]);
+        // Without a newer backup of another broker, it is an ordinary restart.
+        let restarted = [all[0].clone(), all[2].clone()];
+        assert_eq!(own(&copy, &restarted), restarted);
     }
 
     #[test]
-    fn the_latest_backup_is_kept_whatever_its_name() {
-        let complete = ["1", "2", "3", "4"].map(String::from).into();
-        assert_eq!(kept(&complete, "4", 2), ["3", "4"].into());
-        assert_eq!(kept(&complete, "1", 2), ["1", "4"].into());
+    fn only_a_complete_backup_of_this_term_replaces_others() {
+        let names = ["1-00000001", "2-00000001", "3-00000002", "4-00000002"];
+        let complete = names.map(String::from).into();
+        let kept = |retention: Retention| Vec::from_iter(retention.kept(&complete));
+        let before = |last: &str| Retention::new(Some(&format!("/backups/{last}")), 2, 2);
+        assert_eq!(kept(before(names[1])), names);
+        assert_eq!(kept(before(names[1]).after(names[3].to_owned())), names[1..]);
+        assert_eq!(kept(before(names[2]).after(names[3].to_owned())), names[2..]);
+        assert_eq!(kept(before(names[3])), names[2..]);
+        assert_eq!(kept(before("5-00000002")), names, "it has been deleted");
+        let after_clock_change = before(names[3]).after(names[0].to_owned());
+        assert_eq!(kept(after_clock_change), [names[0], names[3]]);
     }
 }

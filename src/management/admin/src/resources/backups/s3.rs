@@ -1,26 +1,22 @@
 //! Scheduled backups in S3.
 //!
 //! A backup is the objects `NAME/FILE`. Their checksums are in `NAME.sha256`, which is written last and
-//! deleted first, and so marks the backup as complete. S3 verifies the checksum of every request.
+//! deleted first, and so marks the backup as complete. S3 verifies the checksum of every request, and
+//! a listing must show each file with its size before the mark is written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::{Method, Request, Response};
 use isthmus_backoff::backoff;
-use isthmus_contract::url_encoded;
-use isthmus_outbound::aws::{PAYLOAD_HASH, Service, payload_hash};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use isthmus_outbound::aws::s3::{Client, Error, Request, Upload};
 use sha2::{Digest, Sha256};
+use tokio::time::{Instant, sleep};
 
-use super::names::{Names, kept};
+use super::names::{Names, Retention};
 use crate::api::view::spawn_blocking;
 
 const MANIFEST: &str = ".sha256";
@@ -28,80 +24,46 @@ const MANIFEST: &str = ".sha256";
 /// Larger files are uploaded in parts of this size, of which S3 allows 10,000.
 const PART_BYTES: u64 = 16 << 20;
 
-/// How long a request may make no progress.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request is retried, because giving up can waste hours of uploading.
+const RETRY_FOR: Duration = Duration::from_secs(300);
 
-const ATTEMPTS: u32 = 4;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+/// The same while nothing is at stake, so that a wrong endpoint is reported soon.
+const RETRY_BRIEFLY_FOR: Duration = Duration::from_secs(3);
+
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// How scheduled backups reach S3.
 pub struct BackupS3 {
-    /// The client, which must accept responses of a few MiB.
-    pub service: Service,
+    /// The client.
+    pub client: Client,
     /// Where a backup is written and verified before it is uploaded.
     pub staging_dir: PathBuf,
 }
 
-/// A request's body, with its checksums.
-#[derive(Clone)]
-struct Payload {
-    bytes: Bytes,
-    sha256: String,
-    /// Buckets with Object Lock require it.
-    md5: String,
-}
-
-impl Payload {
-    fn new(bytes: Vec<u8>) -> Payload {
-        let md5 = STANDARD.encode(<md5::Md5 as md5::Digest>::digest(&bytes));
-        Payload { sha256: payload_hash(&bytes), md5, bytes: bytes.into() }
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listing {
-    #[serde(default)]
-    contents: Vec<Listed>,
-    next_continuation_token: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listed {
-    key: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Upload {
-    upload_id: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Failure {
-    code: String,
-}
-
-fn parse<T: DeserializeOwned>(response: &Response<Bytes>) -> Result<T, String> {
-    quick_xml::de::from_reader(&response.body()[..])
-        .map_err(|error| format!("unexpected response from S3: {error}"))
-}
+/// The sizes of objects, by their keys without the folder.
+type Objects = BTreeMap<String, u64>;
 
 /// A file that is read part by part.
 struct Source {
     file: File,
     hash: Sha256,
+    /// How many bytes are left.
+    remaining: u64,
 }
 
 impl Source {
-    async fn next(mut self) -> Result<(Source, Payload), String> {
+    /// Makes a request of the next part, on a blocking thread, because that hashes it.
+    async fn next<T: 'static>(
+        mut self,
+        request: impl FnOnce(Bytes) -> Request<T> + Send + 'static,
+    ) -> Result<(Source, Request<T>), String> {
         let reading = spawn_blocking(move || {
-            let mut bytes = Vec::new();
-            (&mut self.file).take(PART_BYTES).read_to_end(&mut bytes)?;
-            self.hash.update(&bytes);
-            Ok::<_, io::Error>((self, Payload::new(bytes)))
+            let mut part = vec![0; self.remaining.min(PART_BYTES) as usize];
+            self.file.read_exact(&mut part)?;
+            self.hash.update(&part);
+            self.remaining -= part.len() as u64;
+            Ok::<_, io::Error>((self, request(part.into())))
         });
         reading
             .await
@@ -111,60 +73,61 @@ impl Source {
 }
 
 /// A folder of a bucket.
+#[derive(Clone)]
 pub(super) struct Folder<'s> {
-    service: &'s Service,
+    client: &'s Client,
     bucket: &'s str,
     /// Empty, or with a slash at its end.
     prefix: String,
+    retry_for: Duration,
 }
 
 impl<'s> Folder<'s> {
     pub(super) fn new(s3: &'s BackupS3, bucket: &'s str, prefix: &str) -> Folder<'s> {
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Folder { service: &s3.service, bucket, prefix }
+        Folder { client: &s3.client, bucket, prefix, retry_for: RETRY_FOR }
     }
 
-    fn path(&self, key: &str) -> String {
-        let parts = Vec::from_iter(key.split('/').map(url_encoded));
-        format!("/{}/{}{}", self.bucket, self.prefix, parts.join("/"))
+    fn retrying_briefly(&self) -> Folder<'s> {
+        Folder { retry_for: RETRY_BRIEFLY_FOR, ..self.clone() }
     }
 
-    /// Retries after network and server errors.
-    async fn send(
-        &self,
-        method: Method,
-        target: &str,
-        payload: Option<Payload>,
-    ) -> Result<Response<Bytes>, String> {
-        let Payload { bytes, sha256, md5 } = payload.unwrap_or_else(|| Payload::new(Vec::new()));
-        let request =
-            Request::builder().method(&method).uri(target).header("content-length", bytes.len());
-        let request = request.header(PAYLOAD_HASH, sha256).header("content-md5", md5);
-        let request = request.body(bytes).map_err(|error| error.to_string())?;
-        let mut attempt = 1;
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    fn failed(&self, action: &str, key: &str, error: &Error) -> String {
+        format!("cannot {action} s3://{}/{key}: {error}", self.bucket)
+    }
+
+    /// Retries after temporary errors.
+    async fn send<T>(&self, request: &Request<T>) -> Result<T, Error> {
+        let (mut failures, mut failing_since) = (0, None);
         loop {
-            let (why, is_temporary) = match self.service.transfer(request.clone(), TIMEOUT).await {
-                // Completing an upload can fail with the status 200.
-                Ok(response) => match (response.status(), parse::<Failure>(&response)) {
-                    (status, Err(_)) if status.is_success() => return Ok(response),
-                    (status, failure) => {
-                        // The rest of an error may quote the request with its session token.
-                        let code = failure.map(|it| it.code).unwrap_or_default();
-                        (
-                            format!("S3 responded with {} {code}", status.as_u16()),
-                            status.is_server_error(),
-                        )
-                    }
-                },
-                Err(error) => (error.to_string(), true),
+            let error = match self.client.send(self.bucket, request).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
             };
-            if !is_temporary || attempt == ATTEMPTS {
-                let path = target.split('?').next().unwrap_or_default();
-                return Err(format!("{method} s3:/{path}: {}", why.trim_end()));
+            let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if !error.is_temporary() || failing_for >= self.retry_for {
+                return Err(error);
             }
-            tokio::time::sleep(backoff(FIRST_PAUSE, attempt - 1, Duration::MAX)).await;
-            attempt += 1;
+            if failures == 0 {
+                tracing::warn!(bucket = self.bucket, %error, "a backup's request failed; retrying");
+            }
+            sleep(backoff(FIRST_PAUSE, failures, PAUSE_MAX)).await;
+            failures += 1;
         }
+    }
+
+    async fn write<T>(&self, key: &str, request: &Request<T>) -> Result<T, String> {
+        self.send(request).await.map_err(|error| self.failed("write", key, &error))
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), String> {
+        let key = self.key(name);
+        let deleted = self.send(&Request::delete_object(&key)).await;
+        deleted.map_err(|error| self.failed("delete", &key, &error))
     }
 
     /// Uploads the files of `directory` as the backup `name`.
@@ -172,34 +135,51 @@ impl<'s> Folder<'s> {
         let failed = |error: io::Error| format!("directory {}: {error}", directory.display());
         let entries = std::fs::read_dir(directory).map_err(failed)?;
         let files = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        let mut manifest = String::new();
-        for file in files.collect::<io::Result<BTreeSet<String>>>().map_err(failed)? {
-            let source = Source {
-                file: File::open(directory.join(&file)).map_err(failed)?,
-                hash: Sha256::new(),
-            };
-            let key = format!("{name}/{file}");
-            let hash = self.upload_file(source, &self.path(&key)).await?.finalize();
-            manifest.extend(hash.iter().map(|byte| format!("{byte:02x}")));
-            manifest += &format!("  {key}\n");
+        let (mut manifest, mut expected) = (String::new(), Objects::new());
+        for file_name in files.collect::<io::Result<BTreeSet<String>>>().map_err(failed)? {
+            let file = File::open(directory.join(&file_name)).map_err(failed)?;
+            let size = file.metadata().map_err(failed)?.len();
+            let source = Source { file, hash: Sha256::new(), remaining: size };
+            let object = format!("{name}/{file_name}");
+            let hash = self.upload_file(source, &self.key(&object)).await?.finalize();
+            manifest += &format!("{}  {object}\n", hex::encode(hash));
+            expected.insert(object, size);
         }
-        let path = self.path(&format!("{name}{MANIFEST}"));
-        self.send(Method::PUT, &path, Some(Payload::new(manifest.into_bytes()))).await.map(drop)
+        self.compare(&self.list(name).await?, &expected)?;
+
+        let mark = format!("{name}{MANIFEST}");
+        expected.insert(mark.clone(), manifest.len() as u64);
+        let key = self.key(&mark);
+        self.write(&key, &Request::put_object(&key, manifest.into())).await?;
+        let compared = self.compare(&self.list(name).await?, &expected);
+        if compared.is_err() {
+            // The first error is the one to report.
+            self.delete(&mark).await.ok();
+        }
+        compared
     }
 
-    async fn upload_file(&self, source: Source, path: &str) -> Result<Sha256, String> {
-        let (source, first) = source.next().await?;
-        if (first.bytes.len() as u64) < PART_BYTES {
-            self.send(Method::PUT, path, Some(first)).await?;
-            return Ok(source.hash);
+    fn compare(&self, stored: &Objects, expected: &Objects) -> Result<(), String> {
+        let mut wrong = expected.iter().filter(|(name, size)| stored.get(*name) != Some(*size));
+        let Some((name, size)) = wrong.next() else { return Ok(()) };
+        let problem = match stored.get(name) {
+            Some(found) => format!("has {found} bytes instead of {size}"),
+            None => "is missing".to_owned(),
+        };
+        Err(format!("after its upload, s3://{}/{} {problem}", self.bucket, self.key(name)))
+    }
+
+    async fn upload_file(&self, source: Source, key: &str) -> Result<Sha256, String> {
+        if source.remaining <= PART_BYTES {
+            let owned = key.to_owned();
+            let (source, put) = source.next(move |body| Request::put_object(&owned, body)).await?;
+            return self.write(key, &put).await.map(|()| source.hash);
         }
-        let Upload { upload_id } =
-            parse(&self.send(Method::POST, &format!("{path}?uploads="), None).await?)?;
-        let target = format!("{path}?uploadId={}", url_encoded(&upload_id));
-        let result = self.upload_parts(source, first, &target).await;
+        let upload = Upload::new(key, self.write(key, &Request::create_upload(key)).await?);
+        let result = self.upload_parts(source, key, &upload).await;
         if result.is_err() {
             // The first error is the one to report.
-            self.send(Method::DELETE, &target, None).await.ok();
+            self.retrying_briefly().send(&upload.abort()).await.ok();
         }
         result
     }
@@ -207,61 +187,73 @@ impl<'s> Folder<'s> {
     async fn upload_parts(
         &self,
         mut source: Source,
-        mut part: Payload,
-        target: &str,
+        key: &str,
+        upload: &Upload,
     ) -> Result<Sha256, String> {
-        let (mut parts, mut number) = (String::new(), 0);
-        while !part.bytes.is_empty() {
-            number += 1;
-            let response = self
-                .send(Method::PUT, &format!("{target}&partNumber={number}"), Some(part))
-                .await?;
-            let tag = response.headers().get("etag").and_then(|tag| tag.to_str().ok());
-            let tag =
-                quick_xml::escape::escape(tag.ok_or("S3 responded to a part without an ETag")?);
-            parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
-            (source, part) = source.next().await?;
+        let mut etags = Vec::new();
+        while source.remaining > 0 {
+            let (upload, number) = (upload.clone(), etags.len() + 1);
+            let (rest, part) = source.next(move |body| upload.part(number, body)).await?;
+            etags.push(self.write(key, &part).await?);
+            source = rest;
         }
-        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        self.send(Method::POST, target, Some(Payload::new(body.into_bytes()))).await?;
-        Ok(source.hash)
+        match self.send(&upload.complete(&etags)).await {
+            // An attempt whose response was lost may have completed it. The listing decides.
+            Err(error) if error.code() != "NoSuchUpload" => Err(self.failed("write", key, &error)),
+            _ => Ok(source.hash),
+        }
     }
 
-    /// The keys of a cluster's backups, without the folder.
-    async fn list(&self, names: &Names) -> Result<Vec<String>, String> {
-        let prefix = url_encoded(&format!("{}{}", self.prefix, names.prefix));
-        let (mut keys, mut from) = (Vec::new(), String::new());
+    /// The objects whose names begin with `start`.
+    async fn list(&self, start: &str) -> Result<Objects, String> {
+        let (prefix, mut objects, mut token) = (self.key(start), Objects::new(), None::<String>);
         loop {
-            let target = format!("/{}?{from}list-type=2&prefix={prefix}", self.bucket);
-            let page: Listing = parse(&self.send(Method::GET, &target, None).await?)?;
-            keys.extend(
-                page.contents
-                    .iter()
-                    .filter_map(|it| Some(it.key.strip_prefix(&self.prefix)?.to_owned())),
+            let page = self.send(&Request::list_objects(&prefix, token.as_deref())).await;
+            let page = page.map_err(|error| self.failed("list", &prefix, &error))?;
+            objects.extend(
+                (page.contents.iter()).filter_map(|it| {
+                    Some((it.key.strip_prefix(&self.prefix)?.to_owned(), it.size))
+                }),
             );
-            match page.next_continuation_token.filter(|token| !token.is_empty()) {
-                Some(token) => from = format!("continuation-token={}&", url_encoded(&token)),
-                None => return Ok(keys),
+            token = page.next_continuation_token;
+            if token.is_none() {
+                return Ok(objects);
             }
         }
     }
 
-    /// Deletes incomplete backups, and the complete ones beyond `keep`.
+    /// Applies retention before a backup, so that the files of failed ones do not pile up. It fails
+    /// only if the folder cannot be listed, because the backup could then not be checked.
+    pub(super) async fn prepare(&self, names: &Names, retention: &Retention) -> Result<(), String> {
+        let folder = self.retrying_briefly();
+        let objects = folder.list(&names.prefix).await?;
+        folder.delete_old(&objects, names, retention).await.ok();
+        Ok(())
+    }
+
+    /// Deletes incomplete backups, and the complete ones that `retention` does not keep.
     pub(super) async fn apply_retention(
         &self,
         names: &Names,
-        latest: &str,
-        keep: u32,
+        retention: &Retention,
     ) -> Result<(), String> {
-        let keys = self.list(names).await?;
-        let own = keys.iter().filter_map(|key| names.split(key));
+        self.delete_old(&self.list(&names.prefix).await?, names, retention).await
+    }
+
+    async fn delete_old(
+        &self,
+        objects: &Objects,
+        names: &Names,
+        retention: &Retention,
+    ) -> Result<(), String> {
+        let own = names.own(objects.keys()).into_iter();
         let (manifests, files): (Vec<_>, Vec<_>) = own.partition(|(_, rest)| *rest == MANIFEST);
         let complete = manifests.iter().map(|(name, _)| (*name).to_owned()).collect();
-        let kept = kept(&complete, latest, keep);
+        let kept = retention.kept(&complete);
         let files = files.into_iter().filter(|(_, rest)| rest.starts_with('/'));
         let old = manifests.into_iter().chain(files).filter(|(name, _)| !kept.contains(name));
-        for key in Vec::from_iter(old.map(|(name, rest)| format!("{name}{rest}"))) {
-            self.send(Method::DELETE, &self.path(&key), None).await?;
+        for object in Vec::from_iter(old.map(|(name, rest)| format!("{name}{rest}"))) {
+            self.delete(&object).await?;
         }
         Ok(())
     }

@@ -9,18 +9,18 @@ use futures_util::future::BoxFuture;
 use isthmus_api::backup::{BackupDestination, BackupSchedule, CompletedBackup};
 use isthmus_backoff::backoff;
 use isthmus_broker::storage::fs::StagedDirectory;
-use isthmus_broker::{BackupOptions, Environment, LeaderService};
+use isthmus_broker::{BackupOptions, Environment, LeaderService, RestorePause};
 use isthmus_model::now_ms;
 use tokio::time::timeout;
 
-use super::names::Names;
+use super::names::{Names, Retention};
 use super::s3::Folder;
 use super::{BackupS3, STATE, Scheduled, directory, manual};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, stored};
 
 /// Outlasts the schedule, so that retention continues if it is enabled again.
-const TERMS: &str = "backups.terms";
+const TERMS: &str = RestorePause::OWN_BACKUPS;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -72,7 +72,9 @@ impl Scheduler {
         let name = names.add(timestamp, term_tag);
         self.api.set_state(TERMS, &names.terms).await?;
         let location = format!("{}/{name}", schedule.destination.trim_end_matches('/'));
-        progress.error = match self.back_up(&schedule, &names, &name).await {
+        let last = progress.last.as_ref().map(|last| last.location.as_str());
+        let retention = Retention::new(last, term_tag, schedule.keep);
+        progress.error = match self.back_up(&schedule, &names, &name, &retention).await {
             Ok(bytes) => {
                 tracing::info!(location, bytes, "scheduled backup finished");
                 progress.last = Some(CompletedBackup {
@@ -81,7 +83,7 @@ impl Scheduler {
                     timestamp,
                     bytes,
                 });
-                let retained = self.apply_retention(&schedule, names, name).await;
+                let retained = self.apply_retention(&schedule, names, retention.after(name)).await;
                 retained.err().map(|why| {
                     format!("the backup is complete, but old ones cannot be deleted: {why}")
                 })
@@ -101,11 +103,14 @@ impl Scheduler {
         schedule: &BackupSchedule,
         names: &Names,
         name: &str,
+        retention: &Retention,
     ) -> Result<u64, String> {
         self.api.backups.is_running.store(true, Ordering::Relaxed);
         match schedule.check()? {
             BackupDestination::Directory(path) => {
                 self.api.check_backup_location(path).await.map_err(|error| error.to_string())?;
+                // It only makes room. The retention after the backup reports its errors.
+                self.apply_retention(schedule, names.clone(), retention.clone()).await.ok();
                 let (staged, bytes) = self.stage(path, names, name).await?;
                 blocking(move || manual::complete(staged).map_err(|error| error.to_string()))
                     .await?;
@@ -113,8 +118,10 @@ impl Scheduler {
             }
             BackupDestination::S3 { bucket, prefix } => {
                 let s3 = self.api.backups.s3()?;
+                let folder = Folder::new(s3, bucket, prefix);
+                folder.prepare(names, retention).await?;
                 let (staged, bytes) = self.stage(&s3.staging_dir, names, name).await?;
-                let uploaded = Folder::new(s3, bucket, prefix).upload(staged.path(), name).await;
+                let uploaded = folder.upload(staged.path(), name).await;
                 spawn_blocking(move || drop(staged)).await.ok();
                 uploaded.map(|()| bytes)
             }
@@ -147,17 +154,16 @@ impl Scheduler {
         &self,
         schedule: &BackupSchedule,
         names: Names,
-        latest: String,
+        retention: Retention,
     ) -> Result<(), String> {
-        let keep = schedule.keep;
         match schedule.check()? {
             BackupDestination::Directory(path) => {
                 let path = path.to_owned();
-                blocking(move || directory::apply_retention(&path, &names, &latest, keep)).await
+                blocking(move || directory::apply_retention(&path, &names, &retention)).await
             }
             BackupDestination::S3 { bucket, prefix } => {
                 Folder::new(self.api.backups.s3()?, bucket, prefix)
-                    .apply_retention(&names, &latest, keep)
+                    .apply_retention(&names, &retention)
                     .await
             }
         }

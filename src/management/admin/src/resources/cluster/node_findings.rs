@@ -79,8 +79,8 @@ fn restore(snapshot: &Snapshot) -> Option<Finding> {
             Kind::PausedAfterRestore,
             About::Broker,
             "Bridges and outgoing deliveries are paused",
-            "This broker was restored from a backup, promoted from a replica, or recovered from one \
-             node. Messages are waiting in their queues.",
+            "This broker was restored from a backup, started on a copy of a data directory, \
+             promoted from a replica, or recovered from one node. Messages are waiting in their queues.",
             "Make sure that the original broker is stopped, then resume them.",
         )
     })

@@ -170,10 +170,12 @@ pub(super) const LAMBDA: Table = &[
     ("UnsupportedMediaTypeException", Configuration),
 ];
 
-/// S3's model has few of its errors. The others are from its API reference.
+/// S3's model has few of its errors. The others are from its API reference, and from MinIO.
 pub(super) const S3: Table = &[
     ("AllAccessDisabled", Configuration),
     ("AuthorizationHeaderMalformed", Configuration),
+    // Like `XAmzContentSHA256Mismatch`: the body was damaged on its way.
+    ("BadDigest", Transient),
     ("EncryptionTypeMismatch", Configuration),
     ("EntityTooLarge", Message),
     ("IncompleteBody", Transient),
@@ -182,14 +184,19 @@ pub(super) const S3: Table = &[
     ("InvalidRequest", Parameter),
     ("InvalidSecurity", Configuration),
     ("InvalidToken", Configuration),
+    ("InvalidURI", Message),
     ("InvalidWriteOffset", Configuration),
     ("KeyTooLongError", Message),
     ("NoSuchBucket", Configuration),
     ("NoSuchKey", Message),
+    ("NoSuchUpload", Configuration),
     ("OperationAborted", Transient),
     ("PermanentRedirect", Configuration),
     ("RequestTimeTooSkewed", Configuration),
     ("TemporaryRedirect", Transient),
     ("TokenRefreshRequired", Configuration),
     ("TooManyParts", Configuration),
+    ("XAmzContentSHA256Mismatch", Transient),
+    ("XMinioInvalidObjectName", Message),
+    ("XMinioInvalidResourceName", Message),
 ];
