@@ -132,7 +132,7 @@ def test_a_restored_copy_is_paused_until_it_is_resumed(site, resumed_by):
         site.publish("running", [b"held"])
         until(lambda: "RESTORED FROM A BACKUP" in site.log())
         assert "RESTORED FROM A BACKUP" in cli(site, "status")
-        assert "isthmus_paused_after_restore 1" in site.api("GET", "/metrics")
+        assert "\nisthmus_paused_after_restore 1" in site.api("GET", "/metrics")
         assert site.api("GET", "findings")["findings"][0]["kind"] == "paused_after_restore"
         time.sleep(0.5)
         assert (site.status("running")["state"], site.count("running")) == ("paused", 1)

@@ -3,6 +3,7 @@
 import os
 import shutil
 import time
+from base64 import b64encode
 from contextlib import closing
 
 import pytest
@@ -12,6 +13,7 @@ from sites import Site, numbers, until
 
 pytestmark = pytest.mark.single_node("it copies data directories")
 
+GUEST = "Basic " + b64encode(b"guest:guest").decode()
 # Without these files, a copy looks like a snapshot of the volume.
 AS_SNAPSHOT = shutil.ignore_patterns("DIRECTORY", "isthmus.lock")
 
@@ -23,7 +25,7 @@ def site(tmp_path):
 
 
 def is_paused(broker):
-    return "isthmus_paused_after_restore 1" in broker.get("/metrics")[1]
+    return "\nisthmus_paused_after_restore 1" in broker.get("/metrics")[1]
 
 
 def copy_of(site, **options):
@@ -119,7 +121,8 @@ def test_a_snapshot_leaves_the_backups_of_a_running_original(site, tmp_path):
         schedule.make(snapshot)
         assert shared in schedule.names(), "the first backup after a start replaces none"
         later = schedule.make(site)
-        assert schedule.names() - {schedule.make(snapshot, 2)} == {shared, later}
+        own = schedule.make(snapshot, 2)
+        assert schedule.names() == {shared, later, own}
 
 
 def test_retention_continues_after_a_restart(site, tmp_path):
@@ -146,7 +149,8 @@ def test_a_cluster_pauses_only_if_its_leader_is_a_copy(tmp_path):
         cluster.heal()
         assert "is a copy" in moved.log()
         until(lambda: (moved.data_dir / "DIRECTORY").read_bytes() != record)
-        assert not is_paused(cluster.transfer(moved.number))
+        leader = cluster.transfer(moved.number)
+        assert not leader.api("/api/overview", user=GUEST)["paused_after_restore"]
 
         cluster.kill(*cluster.nodes)
         records = {}
@@ -158,5 +162,6 @@ def test_a_cluster_pauses_only_if_its_leader_is_a_copy(tmp_path):
             lambda: all((it.data_dir / "DIRECTORY").read_bytes() != records[it] for it in records)
         )
         assert all(until(lambda node=node: is_paused(node)) for node in records)
-        cluster.standby().api("/api/restore/resume", {}, user="Basic Z3Vlc3Q6Z3Vlc3Q=")
-        assert not is_paused(leader) and not is_paused(cluster.transfer())
+        cluster.standby().api("/api/restore/resume", {}, user=GUEST)
+        until(lambda: not is_paused(leader))
+        assert not cluster.transfer().api("/api/overview", user=GUEST)["paused_after_restore"]

@@ -72,7 +72,7 @@ def test_a_converted_member_keeps_its_messages_and_starts_a_new_cluster(tmp_path
         for kind in Forced, Broker:
             with kind(node.data_dir, secrets) as standalone:
                 assert peek(standalone, "invoices") == BODIES
-                assert "isthmus_paused_after_restore 1" in standalone.get("/metrics")[1]
+                assert "\nisthmus_paused_after_restore 1" in standalone.get("/metrics")[1]
         assert "messages from a standalone broker" in refusal(node)
     shutil.copytree(node.data_dir, tmp_path / "new/node-1")
     with Cluster(tmp_path / "new", SETTINGS | secrets, size=1) as new:

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use isthmus_backoff::backoff;
 use isthmus_outbound::aws::s3::{Client, Error, Request, Upload};
 use sha2::{Digest, Sha256};
@@ -198,9 +199,10 @@ impl<'s> Folder<'s> {
             source = rest;
         }
         match self.send(&upload.complete(&etags)).await {
-            // An attempt whose response was lost may have completed it. The listing decides.
-            Err(error) if error.code() != "NoSuchUpload" => Err(self.failed("write", key, &error)),
-            _ => Ok(source.hash),
+            // The upload is gone if an attempt whose response was lost has completed it. The
+            // listing decides.
+            Ok(()) | Err(Error::Response(StatusCode::NOT_FOUND, _)) => Ok(source.hash),
+            Err(error) => Err(self.failed("write", key, &error)),
         }
     }
 
