@@ -214,7 +214,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             let contents = match broker.get::<QueueDetails>(&path(name)) {
                 Ok(details) => {
                     let parked = details.parked.as_ref().map_or(0, |it| it.messages);
-                    count = Some(details.queue.lengths.messages + parked).filter(|_| !if_empty);
+                    count = (!if_empty).then_some(details.queue.lengths.messages + parked);
                     contents(&details)
                 }
                 Err(

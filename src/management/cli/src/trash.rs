@@ -142,11 +142,11 @@ pub(super) fn run(broker: &Broker, args: &TrashArgs) -> Result<(), ManageError> 
     Ok(())
 }
 
-fn restore(broker: &Broker, item: &TrashItem, to: Option<String>) -> Result<(), ManageError> {
+fn restore(broker: &Broker, item: &TrashItem, to: Option<&str>) -> Result<(), ManageError> {
     let declares = to.is_none() && item.operation == TrashOperation::Delete;
     let path = format!("{PATH}/{}/restore", item.id);
     let Reply { body, mut json } =
-        broker.post_for::<TrashRestore>(&path, &RestoreFromTrash { to: to.clone() })?;
+        broker.post_for::<TrashRestore>(&path, &RestoreFromTrash { to: to.map(str::to_owned) })?;
     for one in &body.left_out {
         complain(&printable(&format!(
             "warning: {} was not restored: {}",
@@ -160,7 +160,7 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<String>) -> Result<(), 
         json[field!(TrashRestore, job)] = job.json.clone();
     }
     let messages = body.messages + job.as_ref().map_or(0, |job| job.progress.done);
-    let (messages, name) = (counted(messages, "message"), cell(to.as_ref().unwrap_or(&item.queue)));
+    let (messages, name) = (counted(messages, "message"), cell(to.unwrap_or(&item.queue)));
     let text = match job {
         _ if declares => format!("restored {} {name} with {messages}", item.kind.noun()),
         Some(_) => format!("restored {messages} to queue {name}"),
