@@ -93,8 +93,7 @@ def test_the_trash_keeps_the_parked_messages_of_a_deleted_queue(isthmus, cli, na
     assert "not empty" in cli(f"queues delete {name} --if-empty", code=1)
     cli(f"queues delete {name}")
     assert ask(isthmus, "GET", f"queues/%2F/amq.parked.{name}").status == 404
-    cli(f"trash restore {name}")
-    cli(f"trash restore amq.parked.{name}")
+    assert "with 2 messages" in cli(f"trash restore {name}")
     assert parked(isthmus, name) == 2
     cli(f"queues redrive amq.parked.{name}")
     assert drain(isthmus, name) == [b"a", b"b"]

@@ -115,7 +115,7 @@ pub(super) fn run(broker: &Broker, args: &TrashArgs) -> Result<(), ManageError> 
             broker.show(&Reply { body: (), json: json!(items) }, &text);
         }
         TrashCommand::Restore { selection, to } => {
-            restore(broker, selection.find(&items, vhost)?, to.clone())?
+            restore(broker, selection.find(&items, vhost)?, to.as_deref())?
         }
         TrashCommand::Delete { selection, confirm } => {
             let item = selection.find(&items, vhost)?;

@@ -11,6 +11,7 @@ use isthmus_broker::trash_record::{
     GROUP, IS_CUT, KIND, TIME, USER, number,
 };
 use isthmus_contract::declare;
+use isthmus_model::internal::parked_from;
 use isthmus_model::{BindingDef, CommandError, Destination, Lifetime, Table, Value};
 use serde_json::json;
 
@@ -89,6 +90,12 @@ impl Item {
             }
             _ => self.parts.iter().any(|part| part.messages > 0 || part.is_stream),
         }
+    }
+
+    /// Whether it has the parked messages that were deleted with the queue of `source`.
+    pub(super) fn has_parked_messages_of(&self, source: &Item) -> bool {
+        parked_from(&self.stored.queue) == Some(&*source.stored.queue)
+            && (&self.stored.vhost, self.time_ms) == (&source.stored.vhost, source.time_ms)
     }
 
     /// Whether it still gets what a limit cuts off.

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_api::definitions::{LeftOut, LeftOutCode};
+use isthmus_api::jobs::JobState;
 use isthmus_api::previews::ValueChange;
 use isthmus_api::trash::{RestoreFromTrash, TrashKind, TrashOperation, TrashRestore};
 use isthmus_broker::topology::{HOLDING_PREFIX, is_service_queue};
@@ -160,7 +161,43 @@ async fn restore_queue(
         found => drop(found?),
     }
     outcome.job = Some(start_job(api, caller, own, &item.stored, target).await?);
+    if declares {
+        restore_parked(api, caller, item, &mut outcome).await?;
+    }
     Ok(outcome)
+}
+
+/// Restores the parked messages that were deleted with a queue. They are an item of their own.
+async fn restore_parked(
+    api: &Arc<Api>,
+    caller: &Caller,
+    item: &Item,
+    outcome: &mut Outcome,
+) -> Result<(), ApiError> {
+    let (items, TrashItem { vhost, queue, .. }) = (api.trash_items().await?.0, &item.stored);
+    let Some(parked) = items.iter().find(|it| it.has_parked_messages_of(item)) else {
+        return Ok(());
+    };
+    let restore = async {
+        let own = api.trash_client(vhost).await?;
+        own.open_parking(queue).await?;
+        let name = Arc::clone(&parked.stored.queue);
+        start_job(api, caller, own, &parked.stored, name).await?.response().await
+    };
+    let why = match restore.await {
+        Ok((_, Json(job))) => {
+            outcome.messages += job.progress.done;
+            if job.state == JobState::Done {
+                return Ok(());
+            }
+            format!("job {} has restored only some of its messages so far", job.id)
+        }
+        Err(error) => format!("its messages stay in the trash: {error}"),
+    };
+    let entry = json!({ "vhost": &**vhost, "name": &*parked.stored.queue });
+    let action = "see `isthmus trash list`";
+    outcome.left_out.push(LeftOut::new("queues", &entry, LeftOutCode::Exists, why, action));
+    Ok(())
 }
 
 async fn start_job(
