@@ -123,7 +123,7 @@ def test_a_data_stream_counts_its_records(isthmus, cli, name):
 
 def test_a_condition_is_never_ignored(isthmus, name):
     declare(isthmus, name)
-    for path in f"queues/%2F/{name}/pause?if-absent=true", f"queues/%2F/{name}?max-lost-messages=0":
+    for path in f"queues/%2F/{name}/pause?if-absent=true", f"queues/%2F/{name}/pause?max-lost-messages=0":
         assert "does not support" in ask(isthmus, "PUT", path, {}).json["reason"]
     assert ask(isthmus, "DELETE", f"queues/%2F/{name}?max-lost-messages=few").status == 400
     ask(isthmus, "PUT", f"users/{name}", {"password": "secret", "tags": "policymaker"})

@@ -140,7 +140,8 @@ def test_jobs_keep_their_users_and_can_be_dismissed_after_a_restart(tmp_path: Pa
         create_user()
         shim.delay(SLOW_SYNC_S)
         request = {"do": "delete", "all": True}
-        started = ask(broker, "POST", "queues/%2F/orders/messages/act", request, user=login)
+        act = "queues/%2F/orders/messages/act?permanent=true"
+        started = ask(broker, "POST", act, request, user=login)
         path = f"jobs/{started.json['id']}"
         broker.kill()
         shim.delay(0)

@@ -90,7 +90,7 @@ def assert_routes_refuse(broker: Broker) -> None:
     for method, path, body in [
         ("POST", f"{QUEUE}/get", GET | {"ackmode": "ack_requeue_false"}),
         ("POST", f"{QUEUE}/get", GET | {"ackmode": "reject_requeue_false"}),
-        ("POST", f"{QUEUE}/messages/act", {"do": "delete", "all": True}),
+        ("POST", f"{QUEUE}/messages/act?permanent=true", {"do": "delete", "all": True}),
         ("POST", f"{QUEUE}/messages/act", {"do": "move", "to": "other", "all": True}),
         ("POST", f"{QUEUE}/receive", {}),
         ("DELETE", f"{QUEUE}/contents", None),

@@ -95,7 +95,7 @@ def test_verify_finds_a_flipped_bit_in_a_segment(broker):
 def test_a_size_limit_of_a_policy_and_deletion_free_disk_space(broker):
     sent = fill(broker, "s", 10)
     policy = {"pattern": "^s$", "apply-to": "streams", "definition": {"max-length-bytes": 2_000_000}}
-    api(broker, "PUT", "policies/%2F/short", policy)
+    api(broker, "PUT", "policies/%2F/short?permanent=true", policy)
     eventually(lambda: length(broker, "s") < len(sent) / 4)
     kept = replay(broker, "s", end=len(sent))
     assert len(kept) > len(sent) / 6
