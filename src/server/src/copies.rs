@@ -153,7 +153,8 @@ pub(crate) async fn adopt(flag: CopyFlag, directory: PathBuf, broker: Broker, cl
     flag.set(false);
     let written = tokio::task::spawn_blocking(move || write_record(&directory, false)).await;
     if let Ok(Err(error)) = written {
-        tracing::warn!(%error, "cannot write {FILE}; the next start treats the data as a copy again");
+        tracing::warn!(%error, "cannot write the file {FILE} in the data directory, so the next start may pause outgoing \
+             deliveries again; check the directory's permissions");
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) enum CertsError {
     #[error("{0:?} is not a host name or an IP address; leave out the node number and the port")]
     Host(String),
     /// A name that is to be removed is not an alias.
-    #[error("--remove-alias {0}: none of these certificates has this alias")]
+    #[error("--remove-alias {0}: none of these certificates has this alias; check its spelling")]
     NoAlias(String),
     /// A client has a certificate.
     #[error("{0} already has a certificate; create a new one with `isthmus certs renew`")]

@@ -33,8 +33,16 @@ pub(super) async fn announce(membership: &Membership, dialer: &Dialer) {
     if 2 * running > others.len() + 1 {
         return;
     }
-    tracing::info!("the cluster has no majority without this node; the leader stores its memory");
+    tracing::info!(
+        "stopping this node leaves the cluster without a majority; asking the leader to store its \
+         transient messages and non-durable queues first"
+    );
     if let Err(error) = ask(dialer, &leader.addr, &Question::StoreMemory).await {
-        tracing::info!(reason = %error, "the leader has not responded");
+        tracing::info!(
+            node = leader.id.node(),
+            %error,
+            "the leader did not confirm that it has stored its transient messages and non-durable \
+             queues; to keep them, restore the majority before you stop the leader"
+        );
     }
 }

@@ -114,7 +114,7 @@ impl<'s> Folder<'s> {
                 return Err(error);
             }
             if failures == 0 {
-                tracing::warn!(bucket = self.bucket, %error, "a backup's request failed; retrying");
+                tracing::warn!(bucket = self.bucket, %error, "a backup request to S3 failed; retrying");
             }
             sleep(backoff(FIRST_PAUSE, failures, PAUSE_MAX)).await;
             failures += 1;

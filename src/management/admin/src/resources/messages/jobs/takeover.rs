@@ -75,7 +75,7 @@ impl Api {
         };
         if let Some(reason) = &failure {
             let (job, vhost, queue) = (record.id, &*task.vhost, &*task.queue);
-            tracing::warn!(job, vhost, queue, reason, "an interrupted job does not continue");
+            tracing::warn!(job, vhost, queue, reason, "a job was interrupted and has failed");
         }
         record.end(failure);
         Ok(record.store(&self.broker()?.operator().await?).await?)
