@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_model::{CommandError, SettingKey, Table};
 
+use crate::common::encryption::Origin;
 use crate::common::error::Code;
 use crate::common::managed::REGION;
 use crate::common::queue::settings::requested_key;
@@ -64,7 +65,7 @@ impl Endpoint {
     ) -> BoxFuture<'a, Result<(), CommandError>> {
         Box::pin(async move {
             let (shared, key) = (&self.0, requested_key(attributes));
-            if key.is_none() || shared.broker.is_encrypted() {
+            if key.is_none() || shared.broker.all_nodes_encrypt() {
                 return Ok(());
             }
             let queue = (Arc::clone(vhost), Arc::clone(name));
@@ -72,7 +73,8 @@ impl Endpoint {
                 leader.dispatcher().topology().queue(&queue.0, &queue.1).is_ok()
             });
             if !exists.await.ok_or(CommandError::NotLeader)? {
-                let checked = shared.check_encryption(None, key, Code::InvalidAttributeValue);
+                let checked =
+                    shared.check_encryption(None, key, Origin::Import, Code::InvalidAttributeValue);
                 let warning =
                     checked.map_err(|error| CommandError::Invalid(error.message.into()))?;
                 warning.log(&crate::common::address::arn(REGION, &shared.accounts.of(vhost), name));

@@ -724,6 +724,23 @@ impl Broker {
         self.0.encryption.active().is_some()
     }
 
+    /// Whether this node encrypts, and no other member has reported that it does not. Every member
+    /// stores all data.
+    pub fn all_nodes_encrypt(&self) -> bool {
+        self.is_encrypted() && self.unencrypted_nodes().is_empty()
+    }
+
+    /// The nodes of the cluster that are known not to encrypt, in order. Empty on a single node.
+    pub fn unencrypted_nodes(&self) -> Vec<u64> {
+        let Some(membership) = self.membership() else { return Vec::new() };
+        let mut members = membership.member().health().unencrypted_members();
+        members.extend((!self.is_encrypted()).then(|| membership.status().id));
+        let mut nodes = Vec::from_iter(members.into_iter().map(|member| u64::from(member.node())));
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
     /// Which keys cover the files of this node. It lists the data directory.
     ///
     /// # Errors

@@ -2,9 +2,9 @@
 //!
 //! The broker encrypts everything or nothing, with its own keys. A client's key id is never used.
 //!
-//! - What a client **requests** is stored and returned, or Terraform would see drift. A plain broker
-//!   logs a warning, or refuses the request under `aws.require_encryption`.
-//! - **Defaults**, and statements about **records**, claim encryption only on an encrypted broker.
+//! - A **new request** is refused unless every node encrypts its data.
+//! - What exists or is imported **keeps its request**, but reports it only while every node encrypts.
+//! - **Test mode** accepts and returns requests, because Terraform waits until it reads them back.
 //! - Under `aws.require_encryption`, the messages of a resource that requests encryption need HTTPS
 //!   and a signature.
 
@@ -18,6 +18,15 @@ use crate::common::transport::Headers;
 
 /// The requested key if the client leaves the choice to the service.
 pub(crate) const SERVICE_KEY: &str = "";
+
+/// Where a change of a resource comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A client, which is told that its request was fulfilled.
+    Client,
+    /// Definitions, which restore resources that existed elsewhere.
+    Import,
+}
 
 /// To be logged once an accepted change is stored.
 #[must_use]
@@ -42,29 +51,74 @@ impl Shared {
     /// changes nothing passes, so that applications and imports can declare what already exists.
     ///
     /// # Errors
-    /// With `code`, if encryption is required and this broker is plain.
+    /// With `code`, if a node does not encrypt. Imports and test mode pass, unless encryption is
+    /// required.
     pub(crate) fn check_encryption(
         &self,
         old_key: Option<&str>,
         new_key: Option<&str>,
+        origin: Origin,
         code: Code,
     ) -> Result<Warning, Error> {
-        let is_unmet = new_key.is_some() && new_key != old_key && !self.broker.is_encrypted();
-        if is_unmet && self.options.requires_encryption {
-            let text = "Server-side encryption was requested, but this broker does not encrypt its \
-                        data, and aws.require_encryption is set. Configure a master key in \
-                        [encryption], or remove the encryption setting from the request.";
-            return Err(Error::new(code, text));
+        let is_unmet = new_key.is_some() && new_key != old_key && !self.broker.all_nodes_encrypt();
+        let is_tolerated = origin == Origin::Import || self.options.test_mode.is_some();
+        if is_unmet && (self.options.requires_encryption || !is_tolerated) {
+            return Err(Error::new(code, self.refusal(is_tolerated)));
         }
         Ok(Warning { is_due: is_unmet && old_key.is_none() })
     }
+
+    fn refusal(&self, is_by_setting: bool) -> String {
+        let mut nodes = Vec::from_iter(self.broker.unencrypted_nodes().iter().map(u64::to_string));
+        let (cause, place) = match nodes.pop() {
+            None => ("this broker does not encrypt its data".to_owned(), ""),
+            Some(last) if nodes.is_empty() => {
+                (format!("node {last} does not encrypt its data"), " on every node")
+            }
+            Some(last) => (
+                format!("nodes {} and {last} do not encrypt their data", nodes.join(", ")),
+                " on every node",
+            ),
+        };
+        let setting = if is_by_setting { ", and aws.require_encryption is set" } else { "" };
+        format!(
+            "Server-side encryption was requested, but {cause}{setting}. Configure a master \
+             key{place} (`isthmus encryption generate-key FILE`, then encryption.key_file), or \
+             remove the encryption setting from the request. Terraform's SQS module requests it \
+             unless you set sqs_managed_sse_enabled and dlq_sqs_managed_sse_enabled to false."
+        )
+    }
+
+    /// Whether the attributes of a resource may show the encryption that it requests.
+    pub(crate) fn reports_encryption(&self) -> bool {
+        self.options.test_mode.is_some() || self.broker.all_nodes_encrypt()
+    }
+
+    /// What the attributes of queues say about encryption.
+    pub(crate) fn queue_claims(&self) -> Claims {
+        match self.reports_encryption() {
+            false => Claims::Nothing,
+            true if self.broker.all_nodes_encrypt() => Claims::Everything,
+            true => Claims::Requests,
+        }
+    }
+}
+
+/// Which queues report that they are encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claims {
+    Nothing,
+    /// Those that request it.
+    Requests,
+    /// All that do not decline it, as in SQS.
+    Everything,
 }
 
 impl Call<'_> {
     /// Whether the response may say that a resource's records are encrypted.
     #[inline]
     pub(crate) fn encrypts(&self, is_requested: bool) -> bool {
-        is_requested && self.connection.shared.broker.is_encrypted()
+        is_requested && self.connection.shared.broker.all_nodes_encrypt()
     }
 
     /// Checks the transport of a request that reads or writes the messages of a resource. Users of

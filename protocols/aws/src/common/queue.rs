@@ -20,6 +20,7 @@ use self::settings::{
     SQS_SSE, default_of, requested_key, settable, unknown,
 };
 use crate::common::address::arn;
+use crate::common::encryption::Claims;
 use crate::common::error::{Code, Error};
 
 /// What the name of a tag's attribute begins with.
@@ -158,7 +159,7 @@ impl Queue {
         }
     }
 
-    /// The attributes that a request asks for, in a fixed order. `is_encrypted` is true of the broker.
+    /// The attributes that a request asks for, in a fixed order.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -166,7 +167,7 @@ impl Queue {
         &self,
         asked: &[Cow<'_, str>],
         names: &Naming<'_>,
-        is_encrypted: bool,
+        claims: Claims,
     ) -> Result<Vec<(&'static str, String)>, Error> {
         let known = || COMPUTED.into_iter().chain(settable(self.is_fifo));
         let all = || COMPUTED.into_iter().chain(settable(true));
@@ -176,9 +177,12 @@ impl Queue {
         }
         let is_asked = |name: &str| asked.iter().any(|asked| asked == "All" || asked == name);
         let shown = known().filter(|name| is_asked(name));
-        let value = |name| {
-            let is_managed = || (is_encrypted && !self.requests_encryption).to_string();
-            self.shown(name, names).or_else(|| (name == SQS_SSE).then(is_managed))
+        let is_managed = claims == Claims::Everything && !self.requests_encryption;
+        let value = |name| match (name, claims) {
+            (KMS_KEY | KMS_REUSE, Claims::Nothing) => None,
+            (SQS_SSE, Claims::Nothing) => Some(false.to_string()),
+            (SQS_SSE, _) => self.shown(name, names).or_else(|| Some(is_managed.to_string())),
+            _ => self.shown(name, names),
         };
         Ok(shown.filter_map(|name| Some((name, value(name)?))).collect())
     }
@@ -280,7 +284,7 @@ mod tests {
     }
 
     fn all(queue: &Queue) -> Vec<(&'static str, String)> {
-        queue.shown_all(&["All".into()], &NAMES, false).expect("known")
+        queue.shown_all(&["All".into()], &NAMES, Claims::Nothing).expect("known")
     }
 
     #[test]
@@ -413,11 +417,13 @@ mod tests {
             ["KmsMasterKeyId", "KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled"]
                 .map(Cow::Borrowed)
                 .into();
-        let shown = queue("a", &kms).shown_all(&names, &NAMES, false).expect("known");
+        let shown = queue("a", &kms).shown_all(&names, &NAMES, Claims::Requests).expect("known");
         assert!(shown.contains(&("SqsManagedSseEnabled", "false".to_owned())), "{shown:?}");
         assert_eq!(shown.len(), 3);
+        let shown = queue("a", &kms).shown_all(&names, &NAMES, Claims::Nothing).expect("known");
+        assert_eq!(shown, [("SqsManagedSseEnabled", "false".to_owned())]);
         let reuse = [("KmsDataKeyReusePeriodSeconds", "300")];
-        let shown = queue("a", &reuse).shown_all(&names, &NAMES, false).expect("known");
+        let shown = queue("a", &reuse).shown_all(&names, &NAMES, Claims::Requests).expect("known");
         assert_eq!(shown, [("SqsManagedSseEnabled", "false".to_owned())]);
         // Whoever makes the queue again finds it as he has described it.
         let again = |period| {
@@ -428,15 +434,17 @@ mod tests {
     }
 
     #[test]
-    fn only_the_default_follows_the_broker() {
-        let managed = |given, is_encrypted| {
-            let shown = queue("a", given).shown_all(&[SQS_SSE.into()], &NAMES, is_encrypted);
-            shown.expect("known").remove(0).1
+    fn only_an_encrypted_broker_and_test_mode_report_encryption() {
+        let managed = |given| {
+            [Claims::Nothing, Claims::Requests, Claims::Everything].map(|claims| {
+                let shown = queue("a", given).shown_all(&[SQS_SSE.into()], &NAMES, claims);
+                shown.expect("known").remove(0).1
+            })
         };
-        assert_eq!([managed(&[], false), managed(&[], true)], ["false", "true"]);
-        assert_eq!(managed(&[(SQS_SSE, "true")], false), "true");
-        assert_eq!(managed(&[(SQS_SSE, "false")], true), "false");
-        assert_eq!(managed(&[(KMS_KEY, "k")], true), "false");
+        assert_eq!(managed(&[]), ["false", "false", "true"]);
+        assert_eq!(managed(&[(SQS_SSE, "true")]), ["false", "true", "true"]);
+        assert_eq!(managed(&[(SQS_SSE, "false")]), ["false"; 3]);
+        assert_eq!(managed(&[(KMS_KEY, "k")]), ["false"; 3]);
     }
 
     #[test]

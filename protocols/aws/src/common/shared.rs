@@ -31,7 +31,7 @@ pub struct Options {
     pub deployment: Deployment,
     /// Whether SNS delivers only to queues whose policy allows it, as at AWS.
     pub requires_queue_policy: bool,
-    /// Whether a plain broker refuses requests for encryption, and encrypted resources need HTTPS.
+    /// Whether encrypted resources need HTTPS, and a plain broker also refuses to import them.
     pub requires_encryption: bool,
     /// Those of Kinesis.
     pub kinesis: KinesisOptions,

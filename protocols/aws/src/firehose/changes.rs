@@ -18,7 +18,7 @@ use super::definition::{Arn, Definition, key_of, offset_name, to_table};
 use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Progress, look, set_offsets};
 use super::{command_error, not_found, pause, service_client};
-use crate::common::encryption::Warning;
+use crate::common::encryption::{Origin, Warning};
 use crate::common::error::{Code, Error};
 use crate::common::shared::Shared;
 use crate::kinesis::errors::refusal;
@@ -43,13 +43,19 @@ async fn detached(
 pub(super) struct Change {
     shared: Arc<Shared>,
     author: Option<Author>,
+    origin: Origin,
     _guard: OwnedRwLockWriteGuard<()>,
 }
 
 impl Change {
     pub(super) async fn begin(shared: &Arc<Shared>, author: Option<Author>) -> Change {
         let _guard = Arc::clone(&shared.firehose().changing).write_owned().await;
-        Change { shared: Arc::clone(shared), author, _guard }
+        Change { shared: Arc::clone(shared), author, origin: Origin::Client, _guard }
+    }
+
+    /// The same right, for an import of definitions.
+    pub(super) fn importing(self) -> Change {
+        Change { origin: Origin::Import, ..self }
     }
 
     /// Sets or removes a setting, for the audit log.
@@ -98,8 +104,12 @@ impl Change {
     ) -> Result<(Warning, String), Error> {
         let (shared, old) = (&self.shared, self.shared.firehose().catalog.get(key));
         let old_key = old.as_ref().and_then(|old| old.def.requested_key());
-        let warning =
-            shared.check_encryption(old_key, def.requested_key(), Code::INVALID_ARGUMENT)?;
+        let warning = shared.check_encryption(
+            old_key,
+            def.requested_key(),
+            self.origin,
+            Code::INVALID_ARGUMENT,
+        )?;
         let account = shared.accounts.of(&key.vhost);
         Ok((warning, Arn { region: &def.region, account: &account, name: &key.name }.to_string()))
     }

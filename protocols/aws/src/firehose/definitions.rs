@@ -184,7 +184,8 @@ async fn import_stream(
     entry: &Value,
 ) -> Result<(), Error> {
     let (entry, keys) = (read_stream(entry)?, &*shared.keys);
-    let (key, change) = (key_of(&entry.vhost, &entry.name), Change::begin(shared, author).await);
+    let key = key_of(&entry.vhost, &entry.name);
+    let change = Change::begin(shared, author).await.importing();
     let existing = shared.firehose().catalog.get(&key);
     let old = existing.as_ref().map(|stream| &stream.def);
     let secrets = old.and_then(|old| old.secrets(keys));

@@ -120,7 +120,7 @@ async fn describe(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Err
         }
         (None, None) => Value::Null,
     };
-    let encryption = match &def.encryption {
+    let encryption = match def.encryption.as_ref().filter(|_| shared.reports_encryption()) {
         None => json!({ "Status": "DISABLED" }),
         Some(Encryption { key_arn }) => {
             let kind = if key_arn.is_some() { CUSTOMER_KEY } else { AWS_KEY };

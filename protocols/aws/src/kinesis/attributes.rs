@@ -92,9 +92,12 @@ impl Attributes {
         if self.auto_distribution { "AUTO" } else { "USER_PARTITION_KEY" }
     }
 
-    /// `EncryptionType` of the stream, as requested. Its records have their own.
-    pub(crate) fn encryption_type(&self) -> &'static str {
-        if self.kms_key_id.is_some() { "KMS" } else { "NONE" }
+    /// `EncryptionType` and `KeyId` of the stream. Its records have their own type.
+    pub(crate) fn encryption(&self, reports_encryption: bool) -> (&'static str, Option<&str>) {
+        match self.kms_key_id.as_deref().filter(|_| reports_encryption) {
+            Some(key) => ("KMS", Some(key)),
+            None => ("NONE", None),
+        }
     }
 
     /// The tags and the policy of the consumer at `address`, or else of the stream.

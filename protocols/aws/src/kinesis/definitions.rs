@@ -21,6 +21,7 @@ use super::attributes::{
 use super::errors::invalid;
 use super::lifecycle::{HOUR_MS, ON_DEMAND_SHARDS, RETENTION_HOURS, check_shard_limit, new_shards};
 use super::{edit, policies, settings, tags, validate};
+use crate::common::encryption::Origin;
 use crate::common::error::{Error, ImportErrors};
 use crate::common::managed::REGION;
 use crate::common::shared::Shared;
@@ -316,7 +317,8 @@ async fn import_stream(
     let old = shared.kinesis().streams.load(&client, &key.vhost, &key.name).await?;
     let existing = old.as_ref().map(|old| (&old.routes.map, &old.attributes));
     let (map, attributes) = entry.plan(existing, shared.env.now_ms()).map_err(refused)?;
-    let checked = settings::check_encryption(shared, existing.map(|(_, old)| old), &attributes);
+    let old_attributes = existing.map(|(_, old)| old);
+    let checked = settings::check_encryption(shared, old_attributes, &attributes, Origin::Import);
     let warning = checked.map_err(refused)?;
     let arn = stream_arn(REGION, &shared.accounts.of(&key.vhost), &key.name);
     let op = match existing {

@@ -198,8 +198,9 @@ fn write_common(out: &mut Answer, call: &Call<'_>, named: &Named, retention_hour
     out.objects(Names::of("EnhancedMonitoring"), [&attributes.shard_level_metrics], |out, all| {
         out.texts(Names::of("ShardLevelMetrics"), all);
     });
-    out.text("EncryptionType", attributes.encryption_type());
-    if let Some(key) = &attributes.kms_key_id {
+    let (kind, key) = attributes.encryption(call.connection.shared.reports_encryption());
+    out.text("EncryptionType", kind);
+    if let Some(key) = key {
         out.text("KeyId", key);
     }
 }

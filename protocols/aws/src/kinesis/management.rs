@@ -195,7 +195,7 @@ pub(crate) fn describe(shared: &Shared, vhost: &str, name: &str) -> DataStreamDe
             registered_consumers,
             created_at: Some(attributes.created_ms).filter(|ms| *ms > 0),
             max_record_kib: attributes.record_kib_max,
-            encryption: attributes.encryption_type().to_owned(),
+            encryption: attributes.encryption(shared.reports_encryption()).0.to_owned(),
             tags: attributes.tags,
             policy: attributes.policy,
         },

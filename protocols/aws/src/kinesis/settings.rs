@@ -7,7 +7,7 @@ use super::errors::invalid;
 use super::validate::{self, INT_MAX, required};
 use crate::common::answer::Answer;
 use crate::common::call::{Account, Call};
-use crate::common::encryption::Warning;
+use crate::common::encryption::{Origin, Warning};
 use crate::common::error::{Code, Error};
 use crate::common::protocol::Names;
 use crate::common::shared::Shared;
@@ -86,9 +86,10 @@ pub(super) fn check_encryption(
     shared: &Shared,
     old: Option<&Attributes>,
     new: &Attributes,
+    origin: Origin,
 ) -> Result<Warning, Error> {
     let old_key = old.and_then(|old| old.kms_key_id.as_deref());
-    shared.check_encryption(old_key, new.kms_key_id.as_deref(), Code::INVALID_ARGUMENT)
+    shared.check_encryption(old_key, new.kms_key_id.as_deref(), origin, Code::INVALID_ARGUMENT)
 }
 
 /// Writes the member `WarmThroughput`, if it is set. There is nothing to warm up.
@@ -169,7 +170,7 @@ pub(super) async fn set_encryption(
     let kms_key_id = call.operation.starts_with("Start").then(|| key.to_owned());
     let attributes = Attributes { kms_key_id, ..edit.attributes() };
     let old = Some(&edit.named.stream.attributes);
-    let warning = check_encryption(&call.connection.shared, old, &attributes)?;
+    let warning = check_encryption(&call.connection.shared, old, &attributes, Origin::Client)?;
     let arn = edit.named.arn(call);
     edit.store(&attributes).await.inspect(|_| warning.log(&arn))
 }

@@ -16,7 +16,7 @@ use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, ended, invalid, mobile, replay, routing};
-use crate::common::encryption::Warning;
+use crate::common::encryption::{Origin, Warning};
 use crate::common::error::{Code, Error};
 use crate::common::queue::settings::{POLICY, is_fifo};
 use crate::common::shared::Shared;
@@ -90,7 +90,7 @@ impl<'c> Change<'c> {
 
     async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
         let old = self.shared.sns().catalog().topics.get(&topic.key).cloned();
-        let warning = check_encryption(self.shared, old.as_deref(), topic)?;
+        let warning = check_encryption(self.shared, old.as_deref(), topic, Origin::Client)?;
         let table = topic.clone().dated(old.as_deref(), self.shared.env.now_s()).table();
         self.commit(vec![(topic.key.clone(), Some(table))]).await?;
         warning.log(&topic.arn);
@@ -113,9 +113,10 @@ pub(super) fn check_encryption(
     shared: &Shared,
     old: Option<&Topic>,
     new: &Topic,
+    origin: Origin,
 ) -> Result<Warning, Error> {
     let old_key = old.and_then(Topic::requested_key);
-    shared.check_encryption(old_key, new.requested_key(), Code::INVALID_PARAMETER)
+    shared.check_encryption(old_key, new.requested_key(), origin, Code::INVALID_PARAMETER)
 }
 
 async fn set_all(

@@ -23,6 +23,7 @@ use super::topic::{DEFAULT_REGION, Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, invalid, mobile};
 use crate::common::access::{Subscriber, SubscriberDefinition};
 use crate::common::address::{Accounts, arn};
+use crate::common::encryption::Origin;
 use crate::common::error::{Error, ImportErrors};
 use crate::common::head::parse_uuid;
 use crate::common::shared::{Options, Shared};
@@ -232,7 +233,9 @@ impl<'p> Planner<'p> {
 
     fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
         let (table, old) = (topic.table(), self.find_topic(&topic.key));
-        let checked = self.shared.map(|shared| check_encryption(shared, old.as_deref(), topic));
+        let checked = self
+            .shared
+            .map(|shared| check_encryption(shared, old.as_deref(), topic, Origin::Import));
         let warning = checked.transpose().map_err(command_error)?;
         match old {
             Some(old) if old.table() == table => return Ok(()),

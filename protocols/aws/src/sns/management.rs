@@ -328,7 +328,7 @@ async fn get(
     }
     Ok(TopicDetails {
         summary: TopicRow::of(actor.shared, topic).await.show(actor.shared),
-        attributes: topic.attributes.clone(),
+        attributes: topic.reported_attributes(actor.shared.reports_encryption()),
         tags: topic.tags.clone(),
         archive: archive::show(actor.shared, topic).await?,
         queue_arn_prefix: queue_arn_prefix(actor, topic),

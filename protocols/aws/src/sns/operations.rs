@@ -269,7 +269,7 @@ async fn create_topic(
 
 async fn topic_attributes(actor: &Actor<'_>, name: &str) -> Result<Attributes, Error> {
     let topic = actor.topic(Need::Any, name).await?;
-    let mut shown = topic.shown();
+    let mut shown = topic.shown(actor.shared.reports_encryption());
     let counts = actor.shared.sns().catalog().counts(&topic.key);
     for (kind, count) in ["Confirmed", "Pending", "Deleted"].into_iter().zip(counts) {
         shown.insert(format!("Subscriptions{kind}"), count.to_string());

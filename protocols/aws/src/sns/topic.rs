@@ -177,6 +177,15 @@ impl Topic {
         self.get(KMS_KEY)
     }
 
+    /// Its attributes, without a key that encrypts nothing.
+    pub(super) fn reported_attributes(&self, reports_encryption: bool) -> Attributes {
+        let mut reported = self.attributes.clone();
+        if !reports_encryption {
+            reported.remove(KMS_KEY);
+        }
+        reported
+    }
+
     pub(super) fn is_fifo(&self) -> bool {
         is_fifo(&self.key.name)
     }
@@ -271,7 +280,7 @@ impl Topic {
     }
 
     /// What GetTopicAttributes answers, but for the counts of subscriptions.
-    pub(super) fn shown(&self) -> Attributes {
+    pub(super) fn shown(&self, reports_encryption: bool) -> Attributes {
         let mut shown = vec![
             ("TopicArn", self.arn.clone()),
             ("Owner", self.account().to_owned()),
@@ -286,7 +295,8 @@ impl Topic {
             ]);
         }
         let shown = shown.into_iter().map(|(name, value)| (name.to_owned(), value));
-        let mut shown: Attributes = shown.chain(self.attributes.clone()).collect();
+        let mut shown: Attributes =
+            shown.chain(self.reported_attributes(reports_encryption)).collect();
         if let Some((name, text)) = shown.remove_entry("DeliveryPolicy") {
             shown.extend(DeliveryPolicy::normalized_for_topic(&text).map(|text| (name, text)));
         }

@@ -20,13 +20,15 @@ use crate::common::access::Target;
 use crate::common::address::Address;
 use crate::common::answer::Answer;
 use crate::common::call::{Account, Call, sees};
-use crate::common::encryption::Warning;
+use crate::common::encryption::{Origin, Warning};
 use crate::common::error::{Code, Error};
 use crate::common::policy;
 use crate::common::protocol::Names;
 use crate::common::queue::Queue;
 use crate::common::queue::cache::all_with_attributes;
-use crate::common::queue::settings::{Given, POLICY, RETENTION, is_fifo, is_name, requested_key};
+use crate::common::queue::settings::{
+    Given, POLICY, RETENTION, SQS_SSE, is_fifo, is_name, requested_key,
+};
 use crate::common::value::Fields;
 
 /// Queues in a list at the most.
@@ -203,7 +205,12 @@ fn check_encryption(
 ) -> Result<Warning, Error> {
     let old_key = queue.and_then(|queue| requested_key(queue.attributes()));
     let shared = &call.connection.shared;
-    shared.check_encryption(old_key, given.requested_key(), Code::InvalidAttributeValue)
+    shared.check_encryption(
+        old_key,
+        given.requested_key(),
+        Origin::Client,
+        Code::InvalidAttributeValue,
+    )
 }
 
 fn denied(name: &str) -> Error {
@@ -217,6 +224,11 @@ fn check_same(
     queue: &Queue,
     given: &Given,
 ) -> Result<(), Error> {
+    let mut given = given.clone();
+    if !call.connection.shared.reports_encryption() {
+        // This is what the queue reports, whatever it has requested.
+        given.0.retain(|(name, value)| (*name, value.as_str()) != (SQS_SSE, "false"));
+    }
     let Some(name) = given.difference(queue, &call.naming(account)) else { return Ok(()) };
     let text = format!(
         "A queue already exists with the same name and a different value for attribute {name}"
@@ -286,8 +298,8 @@ pub(crate) async fn get_attributes(
     let Named { account, queue } = call.queue_now(fields).await?;
     call.check_sees(&account, &queue.name).await?;
     let asked = fields.texts(Names("AttributeNames", "AttributeName"))?;
-    let is_encrypted = call.connection.shared.broker.is_encrypted();
-    let shown = queue.shown_all(&asked, &call.naming(&account), is_encrypted)?;
+    let claims = call.connection.shared.queue_claims();
+    let shown = queue.shown_all(&asked, &call.naming(&account), claims)?;
     let mut answer = call.answer(1_024);
     answer.map(ATTRIBUTES, ("Name", "Value"), shown, |answer, name, value| {
         answer.text(name, &value);

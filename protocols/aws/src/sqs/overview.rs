@@ -25,8 +25,8 @@ impl Shared {
     ) -> SqsQueue {
         let (queue, account) = (Queue::new(name, description), self.accounts.of(vhost));
         let naming = Naming { region: REGION, account: &account };
-        let is_encrypted = self.broker.is_encrypted();
-        let mut shown = queue.shown_all(&["All".into()], &naming, is_encrypted).unwrap_or_default();
+        let claims = self.queue_claims();
+        let mut shown = queue.shown_all(&["All".into()], &naming, claims).unwrap_or_default();
         // SQS has a value for everything, also for what is unlimited or unknown.
         shown.retain(|(name, value)| match *name {
             RETENTION => queue.attributes().get(attributes::RETENTION_MS).is_some(),

@@ -73,15 +73,8 @@ async fn apply_stage(
 
 /// Executes jobs in as few inputs as possible: one for neighbours in the same virtual host.
 async fn apply_batch(target: &Definitions, batch: Vec<Job>) -> Result<Vec<LeftOut>, Error> {
-    let (mut left_out, mut accepted) = (Vec::new(), Vec::with_capacity(batch.len()));
-    for job in batch {
-        match crate::aws::check(target, &job.change).await {
-            Ok(()) => accepted.push(job),
-            Err(CommandError::NotLeader) => return Err(Error::Unavailable),
-            Err(error) => left_out.push(left_out::refused(job.section, &job.entry, &error)),
-        }
-    }
-    let mut batch = accepted.into_iter().peekable();
+    let mut left_out = Vec::new();
+    let mut batch = batch.into_iter().peekable();
     while let Some(first) = batch.next() {
         let vhost = vhost_of(&first.change);
         let mut jobs = vec![first];

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::definitions::blocking;
 use crate::left_out::refused;
-use crate::plan::Change;
+use crate::plan::{Change, Stage};
 use crate::{Definitions, Document, Error, LeftOut};
 
 pub(crate) const SECTIONS: [&str; 9] = [
@@ -56,15 +56,29 @@ pub trait AwsDefinitions: Send + Sync {
     ) -> BoxFuture<'a, Result<(), CommandError>>;
 }
 
-/// Lets SQS refuse a change that declares a queue with attributes.
-pub(crate) async fn check(target: &Definitions, change: &Change) -> Result<(), CommandError> {
-    match (&target.aws, change) {
-        (
-            Some(aws),
-            Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }),
-        ) => aws.check_queue(vhost, &def.name, attributes).await,
-        _ => Ok(()),
+/// Removes the queues whose attributes SQS refuses from the stages of an import.
+pub(crate) async fn screen(
+    target: &Definitions,
+    stages: &mut [Stage],
+) -> Result<Vec<LeftOut>, Error> {
+    let mut left_out = Vec::new();
+    let Some(aws) = &target.aws else { return Ok(left_out) };
+    for stage in stages {
+        for job in std::mem::take(stage) {
+            let checked = match &job.change {
+                Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }) => {
+                    aws.check_queue(vhost, &def.name, attributes).await
+                }
+                _ => Ok(()),
+            };
+            match checked {
+                Ok(()) => stage.push(job),
+                Err(CommandError::NotLeader) => return Err(Error::Unavailable),
+                Err(error) => left_out.push(refused(job.section, &job.entry, &error)),
+            }
+        }
     }
+    Ok(left_out)
 }
 
 /// Adds the sections that are not empty. Without them the document is what tools for RabbitMQ expect.

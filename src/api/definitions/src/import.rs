@@ -47,7 +47,7 @@ impl Definitions {
         Box::pin(async move {
             let Plan {
                 mut settings,
-                topology,
+                mut topology,
                 links,
                 aws,
                 mut left_out,
@@ -67,6 +67,7 @@ impl Definitions {
             }
             left_out.extend(apply::apply(self, vec![policies]).await?);
             drop(guard);
+            left_out.extend(aws::screen(self, &mut topology).await?);
             left_out.extend(apply::apply(self, topology).await?);
             left_out.extend(aws::import(self, &aws).await?);
             left_out.extend(self.define_links(links, user).await?);

@@ -274,6 +274,9 @@ impl Assembly {
             watchdog.critical("scrub", scrub.run()).spawn();
         }
         let member = membership.as_ref().map(|membership| membership.member().clone());
+        if let Some(member) = &member {
+            member.health().update(|own| own.encrypts = Some(encryption.active().is_some()));
+        }
         Arc::clone(&self.space).start(member, Arc::clone(&pager), threads.clone(), &watchdog);
         let checkpointer = Checkpointer {
             space: Arc::clone(&self.space),

@@ -43,6 +43,7 @@ impl Member {
                 self.health().forget(peer.id);
                 self.health().clear_probe_errors(peer.id);
             }
+            self.health().retain_encryption(|id| others.iter().any(|peer| peer.id == id));
             while tasks.try_join_next().is_some() {}
             for peer in others {
                 if polled.iter().all(|(known, _)| *known != peer) {

@@ -59,6 +59,9 @@ pub struct Condition {
     /// It leads, blocks publishers, and has no majority without voters whose disks are full.
     pub needs_full_voters: bool,
 
+    /// Whether it encrypts what it stores. A node does not say while it starts, or with release 0.5.
+    pub encrypts: Option<bool>,
+
     /// It has damaged data that is not repaired yet.
     pub is_damaged: bool,
     /// Which data that is.
@@ -98,6 +101,8 @@ pub struct Health {
     node_reports: Mutex<BTreeMap<MemberId, NodeReport>>,
     /// The members that only small packets reach.
     broken_paths: Mutex<BTreeSet<MemberId>>,
+    /// The members that last reported that they do not encrypt. An outage does not change that.
+    unencrypted: Mutex<BTreeSet<MemberId>>,
 }
 
 impl Health {
@@ -156,6 +161,24 @@ impl Health {
         }
     }
 
+    /// The other members that are known to store their data unencrypted.
+    pub fn unencrypted_members(&self) -> BTreeSet<MemberId> {
+        self.unencrypted.lock().clone()
+    }
+
+    fn note_encryption(&self, member: MemberId, encrypts: Option<bool>) {
+        match encrypts {
+            Some(true) => self.unencrypted.lock().remove(&member),
+            Some(false) => self.unencrypted.lock().insert(member),
+            None => false,
+        };
+    }
+
+    /// Forgets the encryption of members that have left.
+    pub(crate) fn retain_encryption(&self, is_member: impl Fn(MemberId) -> bool) {
+        self.unencrypted.lock().retain(|member| is_member(*member));
+    }
+
     pub(crate) fn start(&self, threads: Threads) {
         self.threads.get_or_init(|| threads);
     }
@@ -207,6 +230,7 @@ impl Dialer {
                 round_trip: sent.elapsed(),
                 received: Instant::now(),
             });
+            known.note_encryption(member, health.as_ref().and_then(|it| it.condition.encrypts));
             known.peers.lock().insert(member, health);
             if sent >= node_report_due {
                 node_report_due = sent + NODE_REPORT_INTERVAL;

@@ -34,10 +34,9 @@ settings! {
         /// anonymous_user, like ElasticMQ. Anyone who can reach the listeners `aws` and `awss` can
         /// then use that user's queues. The other services need a valid signature.
         sqs_accepts_any_key: bool = false;
-        /// Enforce the server-side encryption that clients request, such as with KmsMasterKeyId. A
-        /// broker without a master key in [encryption] then rejects such requests instead of
-        /// logging a warning, and the messages of those queues, topics and streams need HTTPS and a
-        /// signature.
+        /// Require HTTPS and a signature for the messages of queues, topics and streams that
+        /// request server-side encryption, such as with KmsMasterKeyId. A broker without a master
+        /// key in [encryption] then also refuses such resources in imports and in test mode.
         require_encryption: bool = false;
         /// The AWS organization that IAM policies see for all accounts (aws:PrincipalOrgID and
         /// others): an ID like "o-a1b2c3d4e5", or a path like

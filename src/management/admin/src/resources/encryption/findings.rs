@@ -73,7 +73,7 @@ impl Checks {
         let mut found: Vec<_> = nodes.iter().flat_map(|(name, node)| of_node(name, node)).collect();
         found.extend(self.mixed(&nodes, now));
         if let Some(requests) = api.encryption_requests.get()
-            && !api.broker()?.is_encrypted()
+            && !api.broker()?.all_nodes_encrypt()
         {
             found.extend(requests.list().await.ok_or(ApiError::Unavailable)?.iter().map(requested));
         }
@@ -178,8 +178,8 @@ fn requested(EncryptionRequest { kind, vhost, name }: &EncryptionRequest) -> Fin
         Kind::EncryptionRequested,
         about,
         format!("{noun} {name} is not encrypted"),
-        "A client has requested server-side encryption, but this broker has no master key.",
-        "Configure a master key in [encryption], or remove the encryption setting.",
+        "It requests server-side encryption, but this broker, or one of its nodes, has no master key.",
+        "Configure a master key in [encryption] on every node, or remove the encryption setting.",
     )
 }
 
