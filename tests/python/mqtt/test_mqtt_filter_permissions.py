@@ -122,6 +122,8 @@ def test_filters_confine_amqp_clients(isthmus, name):
         ({"subscribe": ["a"] * 257}, "more than 256"),
         ({"publish": ["a"], "write": ".*"}, "allows all topics"),
         ({"subscribe": ["$presence/reset"], "read": "presence"}, "allows all topics"),
+        ({"publish": ["a"], "configure": ".*"}, "delete every queue"),
+        ({"subscribe": ["a"], "configure": ".+"}, "delete every queue"),
     ],
 )
 def test_mistakes_are_explained(isthmus, name, fields, reason):
@@ -129,6 +131,28 @@ def test_mistakes_are_explained(isthmus, name, fields, reason):
         permit(isthmus, name, **fields)
     assert refused.value.code == 400
     assert reason in json.load(refused.value)["reason"]
+
+
+def test_filters_give_way_to_all_topics_only_on_request(own_isthmus):
+    broker, path = own_isthmus, "permissions/%2F/a"
+    everything = dict.fromkeys(NOTHING, ".*")
+    permit(broker, "a", publish=[OWN], subscribe=[OWN])
+    stored = api(broker, "GET", path)[1]
+    for body, left in (everything, "publish"), (everything | {"publish": []}, "subscribe"):
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            api(broker, "PUT", path, body)
+        assert refused.value.code == 400
+        assert f"--{left} ''" in json.load(refused.value)["reason"]
+    assert api(broker, "GET", path)[1] == stored
+
+    cli(broker, "permissions", "create", "a", "--write", ".*", "--publish", "")
+    assert api(broker, "GET", path)[1] == {"user": "a", "vhost": "/", **NOTHING, "write": ".*"}
+
+    # An import restores what was, and a tool that knows no filters can still revoke them.
+    api(broker, "POST", "definitions", {"permissions": [stored | {"configure": ".*"}]})
+    assert api(broker, "GET", path)[1] == stored | {"configure": ".*"}
+    api(broker, "PUT", path, NOTHING)
+    assert api(broker, "GET", path)[1] == {"user": "a", "vhost": "/", **NOTHING}
 
 
 def test_filters_are_listed_updated_exported_and_imported(own_isthmus):

@@ -153,12 +153,12 @@ pub struct SetPermission {
     /// A regular expression for the names that the user may consume or bind from.
     pub read: String,
     /// MQTT topic filters that the user may publish to, with the variables `{username}` and
-    /// `{client_id}`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub publish: Vec<String>,
-    /// MQTT topic filters that the user may subscribe to, with the same variables.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub subscribe: Vec<String>,
+    /// `{client_id}`. To replace filters with patterns that allow all topics, send an empty list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publish: Option<Vec<String>>,
+    /// MQTT topic filters that the user may subscribe to, in the same form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscribe: Option<Vec<String>>,
     /// The exchange of the filters; defaults to the setting `mqtt.exchange`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_exchange: Option<String>,

@@ -260,6 +260,43 @@ impl Permission {
         }
     }
 
+    /// Refuses a request to set `table` that would undo the restriction of a user to its filters.
+    /// `omitted` are the actions whose filters the request does not mention. Imports are not
+    /// checked like this, because they restore what was.
+    ///
+    /// # Errors
+    /// If the filters of `before` would silently give way to all topics, or a user with filters
+    /// could delete every queue.
+    pub fn check_request(
+        table: &Table,
+        before: Option<&Table>,
+        omitted: impl IntoIterator<Item = Action>,
+    ) -> Result<(), FormError> {
+        let new = Permission::read(table)?;
+        new.check()?;
+        // Names with nothing in common also reveal forms such as `.+`.
+        let configures_all = || ["0", "queue", "A.B"].iter().all(|it| new.configure.matches(it));
+        if new.grants.iter().next().is_some() && configures_all() {
+            let what = "lets a user with MQTT filters delete every queue and exchange; leave it \
+                        empty, or name only the user's own queues";
+            return Err(FormError::new(Action::Configure.name(), what));
+        }
+        let Some(Ok(old)) = before.map(Permission::read) else { return Ok(()) };
+        for action in omitted {
+            let mut grants = old.grants.iter().filter(|grant| grant.action == action);
+            if let Some(grant) = grants.find(|it| new.patterns(action).matches(&it.exchange)) {
+                let filters = grant.field();
+                let what = format!(
+                    "would replace the user's {filters} filters with all topics; if that is \
+                     intended, remove them with \"{filters}\": [], or with --{filters} '' in \
+                     `isthmus permissions`"
+                );
+                return Err(FormError::new(action.name(), what));
+            }
+        }
+        Ok(())
+    }
+
     /// A setting with these patterns.
     pub fn table(configure: &str, write: &str, read: &str) -> Table {
         Table(vec![entry("configure", configure), entry("write", write), entry("read", read)])

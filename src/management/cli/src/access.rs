@@ -97,10 +97,10 @@ fn set_permission(
         [(&mut body.publish, &filters.publish), (&mut body.subscribe, &filters.subscribe)]
     {
         if let Some(given) = given {
-            *list = given.iter().filter(|filter| !filter.is_empty()).cloned().collect();
+            *list = Some(given.iter().filter(|filter| !filter.is_empty()).cloned().collect());
         }
     }
-    if !body.publish.is_empty() || !body.subscribe.is_empty() {
+    if body.publish.iter().chain(&body.subscribe).any(|list| !list.is_empty()) {
         // RabbitMQ would ignore the filters, and replace the permissions with the rest.
         broker.require_isthmus()?;
     }
@@ -147,8 +147,8 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
                 configure: configure.clone().unwrap_or(before.configure),
                 write: write.clone().unwrap_or(before.write),
                 read: read.clone().unwrap_or(before.read),
-                publish: before.publish,
-                subscribe: before.subscribe,
+                publish: Some(before.publish),
+                subscribe: Some(before.subscribe),
                 topic_exchange: before.topic_exchange,
             };
             let path = with_query(&permission(vhost, user), [IF_EXISTS]);

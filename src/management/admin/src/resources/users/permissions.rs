@@ -11,7 +11,7 @@ use isthmus_api::users::{
 };
 use isthmus_auth::TopicFilters;
 use isthmus_definitions::objects::permission::{show, show_topic, with_topic, without_topic};
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{Action, SettingKey, SettingKind, Table};
 use serde::{Deserialize, Serialize};
 
 use crate::api::body::Body;
@@ -119,8 +119,17 @@ pub(super) async fn put(
     let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
     let exchange = topic_exchange.or_else(|| Some(api.mqtt().ok()?.exchange.to_string()));
     let patterns = isthmus_auth::Permission::table(&configure, &write, &read);
+    let omitted = [(Action::Write, publish.is_none()), (Action::Read, subscribe.is_none())];
+    let (publish, subscribe) = (publish.unwrap_or_default(), subscribe.unwrap_or_default());
     let table = TopicFilters { publish, subscribe, exchange }.add_to(patterns);
-    let had = api.change(key, |_| must_exist(&api, &user).map(|()| Some(table))).await?;
+    let change = |before: Option<&Table>| {
+        must_exist(&api, &user)?;
+        let omitted = omitted.into_iter().filter_map(|(action, is)| is.then_some(action));
+        isthmus_auth::Permission::check_request(&table, before, omitted)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
+        Ok(Some(table))
+    };
+    let had = api.change(key, change).await?;
     Ok(if had { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
 
