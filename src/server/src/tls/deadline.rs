@@ -3,10 +3,11 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::failure;
@@ -17,12 +18,13 @@ use crate::login_queue::{LoginQueue, Permit};
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 
 /// Bounds the memory of slow handshakes where the connection limit is high.
-const SLOW_MAX: usize = 10_000;
+const SLOW_MAX: u64 = 10_000;
 
 pub(super) struct Deadline {
     timeout: Duration,
     connections_max: u64,
-    slow: Semaphore,
+    /// Each slow handshake holds a clone. The lock makes counting and joining them one step.
+    slow: Mutex<Arc<()>>,
 }
 
 impl Deadline {
@@ -30,7 +32,7 @@ impl Deadline {
         Deadline {
             timeout: config.tls.handshake_timeout.0,
             connections_max: config.limits.connections_max.into(),
-            slow: Semaphore::new(SLOW_MAX),
+            slow: Mutex::default(),
         }
     }
 
@@ -85,10 +87,12 @@ impl Deadline {
             return;
         }
         let allowed = self.connections_max.min(crate::descriptors::limit()).div_ceil(4);
-        let slow = (SLOW_MAX - self.slow.available_permits()) as u64;
-        if slow < allowed
-            && let Ok(_permit) = self.slow.try_acquire()
-        {
+        let (slow, place) = {
+            let all = self.slow.lock();
+            let slow = Arc::strong_count(&all) as u64 - 1;
+            (slow, (slow < allowed.min(SLOW_MAX)).then(|| Arc::clone(&all)))
+        };
+        if let Some(_place) = place {
             return sleep(self.timeout.saturating_sub(SLOW_AFTER.max(spent))).await;
         }
         let failure = failure::refused(
