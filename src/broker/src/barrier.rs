@@ -37,6 +37,8 @@ pub(crate) struct Barrier {
 /// Keeps this node from beginning a term. Dropping it cancels an unfinished handover.
 pub(crate) struct Closed {
     driver: Weak<dyn Driver>,
+    /// Whether a forced handover has failed to store what was in memory.
+    pub(crate) has_failed: bool,
     _lock: OwnedMutexGuard<()>,
 }
 
@@ -60,11 +62,15 @@ impl Barrier {
     /// Ends the term. If `is_forced`, a failed step is only logged.
     pub(crate) async fn close(&self, is_forced: bool) -> Result<Closed, HandOverError> {
         let lock = Arc::clone(&self.lock).lock_owned().await;
-        let closed = Closed { driver: Weak::clone(&self.driver), _lock: lock };
+        let mut closed =
+            Closed { driver: Weak::clone(&self.driver), has_failed: false, _lock: lock };
         match self.end_term(is_forced).await {
             // There is no term to end, as in a drained cluster.
             Ok(()) | Err(HandOverError::NotLeader) => {}
-            Err(error) if is_forced => tracing::warn!("transient messages may be lost: {error}"),
+            Err(error) if is_forced => {
+                tracing::warn!("transient messages may be lost: {error}");
+                closed.has_failed = true;
+            }
             Err(error) => return Err(error),
         }
         Ok(closed)

@@ -244,20 +244,21 @@ impl Membership {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Ends the term as a handover does, because a voter is about to take the majority away.
-    pub async fn prepare_for_outage(&self) {
+    /// Ends the term as a handover does, because a voter is about to take the majority away. Returns
+    /// whether its last entry is committed.
+    pub async fn prepare_for_outage(&self) -> bool {
         if !can_hand_over(&self.member) {
-            return;
+            return false;
         }
-        let (barrier, (tell, told)) = (self.barrier.clone(), oneshot::channel::<()>());
+        let (barrier, (tell, told)) = (self.barrier.clone(), oneshot::channel());
         isthmus_tasks::reported("leader-transfer", async move {
-            let _closed = barrier.close(true).await;
-            drop(tell);
+            let closed = barrier.close(true).await;
+            tell.send(closed.as_ref().is_ok_and(|it| !it.has_failed)).ok();
             // A new term would accept transient messages for as long as the voter still runs.
             tokio::time::sleep(VOTER_STOPS_WITHIN).await;
         })
         .spawn();
-        told.await.ok();
+        told.await.unwrap_or(false)
     }
 
     /// Hands leadership to `to`, or to the fittest member; returns once it leads.

@@ -37,7 +37,8 @@ pub(super) async fn announce(membership: &Membership, dialer: &Dialer) {
         "stopping this node leaves the cluster without a majority; asking the leader to store its \
          transient messages and non-durable queues first"
     );
-    if let Err(error) = ask(dialer, &leader.addr, &Question::StoreMemory).await {
+    let answer = ask(dialer, &leader.addr, &Question::StoreMemory).await;
+    if let Err(error) | Ok((_, Answer::Refused { reason: error, .. })) = answer {
         tracing::info!(
             node = leader.id.node(),
             %error,

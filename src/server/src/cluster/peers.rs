@@ -188,12 +188,11 @@ impl Handling {
                 None => refused(STARTS),
             },
             Question::LogLevel(operation) => Answer::LogLevel(ProcessFilter.apply(&operation)),
-            Question::StoreMemory => {
-                if let Some(membership) = self.broker.get().and_then(Broker::membership) {
-                    membership.prepare_for_outage().await;
-                }
-                Answer::MayStop
-            }
+            Question::StoreMemory => match self.broker.get().and_then(Broker::membership) {
+                Some(membership) if membership.prepare_for_outage().await => Answer::MayStop,
+                Some(_) => refused("it could not commit them; its log has the reason"),
+                None => refused(STARTS),
+            },
             Question::Diverged => self.drain_for(from).await,
             Question::CloseClients { within } => {
                 // Removed, so that the member can forward clients again after its restart.
