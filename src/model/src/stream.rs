@@ -209,8 +209,11 @@ impl StreamOptions {
     /// The settings in the arguments of a declaration that has been validated.
     pub fn of(arguments: &Table) -> StreamOptions {
         let number = |name| u64::try_from(arguments.get(name)?.as_i64()?).ok();
-        // Releases before 0.6 gave a query's rejected records limits that nobody had asked for.
-        let has_limits = arguments.get(CREATED_FOR).and_then(Value::as_str) != Some(FOR_QUERY);
+        let text = |name| arguments.get(name)?.as_str();
+        // Releases before 0.6 gave a query's rejected records these limits, which nobody had asked
+        // for. A declaration cannot be converted, because it never changes.
+        let has_limits = (text(CREATED_FOR), text(MAX_AGE), number("x-max-length-bytes"))
+            != (Some(FOR_QUERY), Some("7D"), Some(1 << 30));
         StreamOptions {
             age_ms_max: arguments.get(MAX_AGE).and_then(parse_max_age).filter(|_| has_limits),
             bytes_max: number("x-max-length-bytes").filter(|_| has_limits),

@@ -238,6 +238,7 @@ impl StreamManager<'_> {
 
 #[cfg(test)]
 mod tests {
+    use isthmus_model::Table;
     use isthmus_model::internal::{CREATED_FOR, FOR_QUERY};
 
     use super::*;
@@ -256,6 +257,8 @@ mod tests {
         assert_eq!(limits(&def), (Some(7 * 86_400_000), Some(1 << 30)), "a user's stream");
         def.arguments.0.push((CREATED_FOR.to_owned(), Value::String(FOR_QUERY.to_owned())));
         assert_eq!(limits(&def), (None, None));
+        def.arguments.merge(&Table(vec![("x-max-age".to_owned(), Value::String("1D".to_owned()))]));
+        assert_eq!(limits(&def), (Some(86_400_000), Some(1 << 30)), "a user has chosen them");
     }
 
     #[test]
