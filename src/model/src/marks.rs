@@ -29,6 +29,8 @@ struct Carried {
     halt: Option<Halt>,
     /// See [`BatchAnnotations::times_ms`].
     times_ms: Vec<u64>,
+    /// See [`BatchAnnotations::is_parked_if_full`].
+    is_parked_if_full: bool,
 }
 
 /// Shared by batches that must stay in order: once one of their messages is refused, all later ones are.
@@ -92,8 +94,19 @@ impl BatchAnnotations {
             marked,
             relay: Some(relay),
             halt,
-            times_ms: Vec::new(),
+            ..Carried::default()
         })))
+    }
+
+    /// For a batch without marks whose publisher was confirmed earlier, and cannot be refused.
+    pub fn parked_if_full() -> BatchAnnotations {
+        BatchAnnotations(Some(Arc::new(Carried { is_parked_if_full: true, ..Carried::default() })))
+    }
+
+    /// Whether a full queue dead-letters or parks its copy, instead of refusing the message.
+    #[inline]
+    pub fn is_parked_if_full(&self) -> bool {
+        self.0.as_ref().is_some_and(|carried| carried.is_parked_if_full)
     }
 
     /// Sets [`BatchAnnotations::times_ms`] of a relayed batch.
@@ -145,6 +158,7 @@ impl BatchAnnotations {
                 records.clone().map(|at| self.of(at).cloned()).collect(),
             )
             .with_times(self.times_ms(records).unwrap_or_default().to_vec()),
+            None if self.is_parked_if_full() => self.clone(),
             None => BatchAnnotations::new(records.map(|record| self.of(record))),
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isthmus_core::{FORMAT_6, FORMAT_NEWEST, Fact, Ledger, ShareOptions};
 use isthmus_model::{
-    Batch, Command, ManageOp, Publish, RecordFlags, SettingKey, SettingKind, Table,
+    Batch, BatchAnnotations, Command, ManageOp, Publish, RecordFlags, SettingKey, SettingKind,
+    Table,
 };
 
 use crate::conversion::Origin;
@@ -83,7 +84,13 @@ pub fn adapt_to_format(ledger: &Ledger, command: &mut Command) {
                 *value = Arc::new(adapted);
             }
         }
-        Command::Publish(Publish { batch, .. }) => without_confirmed(batch),
+        Command::Publish(Publish { batch, .. }) => {
+            without_confirmed(batch);
+            // Nothing can be parked yet, so a full queue must refuse it.
+            if batch.marks.is_parked_if_full() {
+                Arc::make_mut(batch).marks = BatchAnnotations::default();
+            }
+        }
         _ => {}
     }
 }

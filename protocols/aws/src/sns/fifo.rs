@@ -11,8 +11,9 @@ use std::time::Duration;
 use isthmus_broker::{Client, Consume, Consumer, Message};
 use isthmus_contract::{Command, Publish};
 use isthmus_model::{
-    Batch, BatchBuilder, CommandError, EncodingId, EnqueueOptions, Enqueued, Outcome, RecordFlags,
-    Reply, Sequence, Token, TransactOp, TransactionId,
+    Batch, BatchAnnotations, BatchBuilder, CommandError, EncodingId, EnqueueOptions, Enqueued,
+    Outcome, PublishException, PublishRefusal, RecordFlags, Reply, Sequence, Settlement,
+    TransactOp, TransactionId,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -38,8 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The reason of a message that is parked from an intake.
-const REFUSED: &str =
-    "a full queue has refused it; a redrive sends it to all subscribers of the topic again";
+const REFUSED: &str = "a queue's size limit has refused it, so no subscriber has received it";
 
 const TRANSACTION: TransactionId = TransactionId(1);
 
@@ -135,21 +135,14 @@ async fn pass_on(
         let batch = numbered(topic, &published);
         shared.counts.discard(Discard::NotPublished, (messages.len() - published.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
-        let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
-        let publish = |token: Token| Publish {
-            token,
-            batch: Arc::clone(&batch),
-            transaction,
-            independent: true,
-        };
-        client.ask(|token| Command::Publish(publish(token))).await?;
-        client.ask(|token| Command::Settle { token, settlements, transaction }).await?;
-        let op = TransactOp::Commit;
-        let reply =
-            client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await?;
-        if matches!(reply, Reply::Published { exceptions } if !exceptions.is_empty()) {
-            // One full queue undoes the whole transaction. It must not stop the topic for everybody
-            // else.
+        let mut refused = commit(client, Arc::clone(&batch), settled.clone()).await?;
+        // A full queue parks its own copy, and refuses it only until the cluster is upgraded.
+        while refused.iter().any(|it| it.refusal == PublishRefusal::Full) {
+            pause(topic, "a subscribed queue is full").await;
+            refused = commit(client, Arc::clone(&batch), settled.clone()).await?;
+        }
+        if !refused.is_empty() {
+            // One refusal undoes the whole transaction. It must not stop the other messages.
             for refused in client.publish(batch).await? {
                 park(shared, topic, client, published[refused.record as usize]).await?;
             }
@@ -161,8 +154,34 @@ async fn pass_on(
     }
 }
 
-/// Parks a message that a queue has refused, however long that takes: the other queues have it, so it
-/// must not be passed on again.
+/// Publishes and settles in one transaction. Returns the refusals, any of which undoes it.
+async fn commit(
+    client: &Client,
+    batch: Arc<Batch>,
+    settlements: Vec<Settlement>,
+) -> Result<Vec<PublishException>, CommandError> {
+    let (transaction, op) = (Some(TRANSACTION), TransactOp::Commit);
+    let publish = |token| Publish { token, batch, transaction, independent: true };
+    client.ask(|token| Command::Publish(publish(token))).await?;
+    client.ask(|token| Command::Settle { token, settlements, transaction }).await?;
+    match client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await? {
+        Reply::Published { exceptions } => Ok(exceptions),
+        _ => Ok(Vec::new()),
+    }
+}
+
+async fn pause(topic: &Topic, reason: &str) {
+    tracing::warn!(
+        topic = topic.arn,
+        reason,
+        "SNS FIFO topic has paused delivery: a queue rejected a message that cannot be parked yet. \
+         Free disk space, or finish upgrading the cluster"
+    );
+    tokio::time::sleep(Duration::from_millis(HELD_MS)).await;
+}
+
+/// Parks a message that was refused for all queues, however long that takes: later messages have been
+/// passed on, and must not be repeated.
 async fn park(
     shared: &Shared,
     topic: &Topic,
@@ -176,16 +195,7 @@ async fn park(
                 shared.counts.discard(Discard::QueueFull, u64::from(fate == Fate::Unwanted));
                 return Ok(());
             }
-            Err(error) => {
-                let (topic, reason) = (&topic.arn, &*error.message);
-                tracing::warn!(
-                    topic,
-                    reason,
-                    "SNS FIFO topic has paused delivery: a full queue rejected a message that \
-                     cannot be parked yet. Free disk space, or finish upgrading the cluster"
-                );
-                tokio::time::sleep(Duration::from_millis(HELD_MS)).await;
-            }
+            Err(error) => pause(topic, &error.message).await,
         }
     }
     Err(CommandError::NotLeader)
@@ -214,5 +224,5 @@ fn numbered(topic: &Topic, messages: &[&Message]) -> Arc<Batch> {
         };
         builder.add_with(address, write_head, message.body(), RecordFlags::DURABLE.into());
     }
-    Arc::new(builder.finish())
+    Arc::new(Batch { marks: BatchAnnotations::parked_if_full(), ..builder.finish() })
 }

@@ -119,11 +119,17 @@ def test_a_fifo_topic_parks_what_a_full_queue_refuses(broker, sns, name):
         channel = connection.channel()
         limit = {"x-max-length": 1, "x-overflow": "reject-publish"}
         channel.queue_declare(name, durable=True, arguments=limit)
-        channel.queue_bind(name, "amq.topic", topic.name)
+        channel.queue_declare(f"{name}-other", durable=True)
+        for queue in (name, f"{name}-other"):
+            channel.queue_bind(queue, "amq.topic", topic.name)
         for body in ("first", f"second {name}"):
             topic.publish(body, MessageGroupId="g")
-        [found] = api(broker, "GET", f"message-search/%2F?text=second+{name}")[1]["matches"]
+        parking = f"queues/%2F/amq.parked.{name}"
+        eventually(lambda: messages(broker, parking))
+        [message] = messages(broker, parking)
+        assert "its queue was full" in message["error"]
         assert channel.basic_get(name, auto_ack=True)[2] == b"first"
-        act = f"queues/%2F/{found['queue']}/messages/act"
-        assert api(broker, "POST", act, RETURN)[1]["done"] == 1
+        assert api(broker, "POST", f"{parking}/messages/act", RETURN)[1]["done"] == 1
         eventually(lambda: channel.basic_get(name, auto_ack=True)[2] == f"second {name}".encode())
+        others = [channel.basic_get(f"{name}-other", auto_ack=True)[2] for _ in range(3)]
+        assert others == [b"first", f"second {name}".encode(), None]

@@ -25,7 +25,7 @@ impl DeadLetters<'_> {
             | Cause::FullWhenDue
             | Cause::Poison
             | Cause::SlowSubscriber => true,
-            Cause::Plain(_) | Cause::FullForLink | Cause::Retention => false,
+            Cause::Plain(_) | Cause::FullForLink | Cause::FullForTopic | Cause::Retention => false,
         };
         let name = &*queue.def.name;
         applies && name != DEAD_LETTER_QUEUE && !name.starts_with(SERVICE_QUEUE_PREFIX)
@@ -56,7 +56,7 @@ impl DeadLetters<'_> {
                     | Cause::Poison
                     | Cause::Plain(DeathReason::DeliveryLimit) => true,
                     Cause::FullWhenDue => is_jms(),
-                    Cause::FullForLink | Cause::Retention => false,
+                    Cause::FullForLink | Cause::FullForTopic | Cause::Retention => false,
                     // An operator sets a queue's time to live to get rid of messages.
                     Cause::Plain(_) => {
                         run.expires_at(i, None) == run.expires_at(i, ttl_ms) && is_jms()

@@ -49,6 +49,8 @@ pub(crate) enum Cause {
     FullWhenDue,
     /// It has crossed an exchange link, which no longer waits for its full queue.
     FullForLink,
+    /// A FIFO topic has confirmed it, and its queue is full.
+    FullForTopic,
     /// Its subscriber is beyond the `pending-message-limit`.
     SlowSubscriber,
     /// It is older than its queue's retention period, which dead-letters nothing.
@@ -67,9 +69,10 @@ impl Cause {
             Cause::Plain(reason) => reason,
             Cause::Poison => DeathReason::Rejected,
             Cause::Retention => DeathReason::Expired,
-            Cause::FullWhenDue | Cause::FullForLink | Cause::SlowSubscriber => {
-                DeathReason::MaxLength
-            }
+            Cause::FullWhenDue
+            | Cause::FullForLink
+            | Cause::FullForTopic
+            | Cause::SlowSubscriber => DeathReason::MaxLength,
         }
     }
 }

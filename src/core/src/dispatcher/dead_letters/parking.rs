@@ -53,6 +53,7 @@ impl DeadLetters<'_> {
             Cause::Plain(DeathReason::Expired) | Cause::Retention => {
                 self.turn.time_jump.as_ref().is_some_and(|jump| since <= jump.start)
             }
+            Cause::FullForTopic => true,
             _ => false,
         };
         is_unrequested
@@ -79,9 +80,10 @@ impl DeadLetters<'_> {
             return false;
         };
         match why {
-            // Parking the overflow would defeat the length limit.
+            // Parking the overflow would defeat the length limit. A FIFO topic's queue has asked for a
+            // refusal instead, which came too late.
             DiscardReason::DeadLetterUnroutable | DiscardReason::DeadLetterCycle => {
-                cause.reason() != DeathReason::MaxLength
+                (cause.reason() != DeathReason::MaxLength || cause == Cause::FullForTopic)
                     && !queue.is_parking()
                     && self.may_park(&queue.vhost, &queue.def.name)
             }
@@ -123,6 +125,7 @@ impl DeadLetters<'_> {
         let death = match dead.deaths.first().map(|death| death.reason) {
             Some(DeathReason::Rejected) => "it was rejected",
             Some(DeathReason::Expired) => "it expired",
+            Some(DeathReason::MaxLength) => "its queue was full",
             _ => "it reached its delivery limit",
         };
         let exchange = dead.exchange.as_deref().unwrap_or_default();
@@ -151,6 +154,7 @@ impl DeadLetters<'_> {
                 "its delivery failed more than {} times, which is the default limit of quorum queues",
                 queue.options().delivery_limit.unwrap_or_default()
             ),
+            DiscardReason::MaxLength => format!("{death} when its FIFO topic passed it on"),
             _ => "it expired after the clock had advanced by days while the broker was stopped"
                 .to_owned(),
         }

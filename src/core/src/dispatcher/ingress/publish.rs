@@ -17,6 +17,7 @@ use isthmus_model::{
 use super::Ingress;
 use super::limited::is_mqtt_qos0;
 use super::sender::Sender;
+use crate::dispatcher::dead_letters::Cause;
 use crate::dispatcher::queues::QueueEffect;
 use crate::dispatcher::routing::{Admission, Admitted, Arrival, Origin, Route, add_placement};
 use crate::dispatcher::sessions::{Request, ResumeOn};
@@ -437,6 +438,7 @@ impl Ingress<'_> {
         routed.diverts = route.diverts;
         if (route.is_all_or_none || route.copies.is_some())
             && !route.diverts
+            && !batch.marks.is_parked_if_full()
             && self.router().is_any_full(routed.arrival, queues, batch, record)
         {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
@@ -562,6 +564,10 @@ impl Ingress<'_> {
                     };
                     if routed.diverts {
                         self.dead_letters().divert(id, &run);
+                    } else if batch.marks.is_parked_if_full() {
+                        let (from, cause) = (Origin::Publisher, Cause::FullForTopic);
+                        self.dead_letters().dead_letter(id, &run, from, cause);
+                        self.stats.update_queue(self.turn, self.queues, id);
                     } else {
                         self.dead_letter_refused(id, &run);
                         routed.refuse(batch, at, 1, PublishRefusal::Full);

@@ -153,7 +153,7 @@ impl Ingress<'_> {
             match route.refusal {
                 Some(PublishRefusal::Unroutable) if !needs_route(batch) => {}
                 Some(refusal) => refused.extend((first..first + len).map(|r| refuse(r, refusal))),
-                None if route.is_duplicate => {}
+                None if route.is_duplicate || batch.marks.is_parked_if_full() => {}
                 None => {
                     let is_for = |id: &QueueId| skipped.is_none_or(|queues| !queues.contains(id));
                     routes.retain(|id| {
