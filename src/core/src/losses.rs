@@ -191,6 +191,21 @@ impl LossRecord {
         }
     }
 
+    /// Takes the rows of a deleted virtual host away from its name, because a new one may have other
+    /// users. Returns whether there were any.
+    pub fn disown(&mut self, vhost: &str) -> bool {
+        let rows = Vec::from_iter(self.rows.extract_if(.., |key, _| &*key.1.vhost == vhost));
+        let has_rows = !rows.is_empty();
+        for (key, Row { loss, last_ms, .. }) in rows {
+            if !loss.reason.is_requested() {
+                let subject = Subject::new(key.1.kind, "", &format!("{vhost}/{}", key.1.name));
+                self.add(Loss { subject, ..loss }, last_ms);
+            }
+            self.changed.insert(key);
+        }
+        has_rows
+    }
+
     /// Acknowledges what the rows had counted when they had these IDs. Repeating it changes nothing.
     pub fn acknowledge(&mut self, ids: &[LossId]) {
         let mut seen = BTreeMap::new();

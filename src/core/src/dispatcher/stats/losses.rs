@@ -48,6 +48,16 @@ impl Losses {
         }
     }
 
+    /// A virtual host is created, and must not show the losses of an earlier one with its name.
+    pub(crate) fn disown(&mut self, turn: &mut Turn, vhost: &str) {
+        if !self.reports.is_empty() {
+            self.add_reports(turn);
+        }
+        if self.record.disown(vhost) {
+            self.write(turn);
+        }
+    }
+
     pub(crate) fn next_due(&self) -> Time {
         self.due.unwrap_or(Time::NEVER)
     }

@@ -65,6 +65,7 @@ impl TopologyEditor<'_> {
         if self.catalog.topology.declare_vhost(name) == Declared::New {
             self.turn.proposals.add(Fact::DeclareVhost(name.into()), name.len() as u64);
             self.declare_own_exchange(name);
+            self.stats.losses.disown(self.turn, name);
         }
     }
 
