@@ -49,7 +49,7 @@ pub enum DiscardReason {
     ConsumerClosed,
     /// It has QoS 0, and its MQTT subscriber is offline.
     Offline,
-    /// Its subscriber did not read, and the broker ended its session before that set off an alarm.
+    /// Its subscriber did not read, and its session was ended before that set off the disk alarm.
     SessionEvicted,
 }
 

@@ -51,8 +51,6 @@ macro_rules! labelled {
 labelled! {
     /// Why messages were lost.
     LossReason {
-        /// Memory was low, and its subscriber was not reading.
-        MemoryLow = "memory_low",
         /// A federation link stopped waiting for a full queue, and nothing took the copy.
         LinkQueueFull = "link_queue_full",
         /// It was only in memory, and the disks had no space for it when the leader stopped.
@@ -67,7 +65,7 @@ labelled! {
         SnsUndeliverable = "sns_undeliverable",
         /// SNS has discarded it on request, or because its subscription was deleted.
         SnsDiscarded = "sns_discarded",
-        /// An operator has deleted it without `permanent=true`, and the trash could not keep it.
+        /// It was deleted without `permanent=true`, and the trash could not keep it.
         NotInTrash = "not_in_trash",
         /// The broker had put it into the trash, and needed the disk space.
         TrashEvicted = "trash_evicted",
@@ -94,8 +92,7 @@ impl LossReason {
         match self {
             LossReason::Discarded(reason) => reason.author(),
             LossReason::BridgeLoop | LossReason::SnsDiscarded => Author::User,
-            LossReason::MemoryLow
-            | LossReason::LinkQueueFull
+            LossReason::LinkQueueFull
             | LossReason::DiskFull
             | LossReason::Overtaken
             | LossReason::SourceGap
@@ -120,7 +117,6 @@ impl LossReason {
     pub fn counts_messages(self) -> bool {
         match self {
             LossReason::Discarded(_)
-            | LossReason::MemoryLow
             | LossReason::LinkQueueFull
             | LossReason::DiskFull
             | LossReason::Overtaken

@@ -69,16 +69,25 @@ def test_a_device_that_stops_reading_blocks_nobody(
             if number % 10 == 0:
                 assert application.publish("commands", b"%d" % number) == 0
                 assert pump.receive().payload == b"%d" % number
-        assert discarded(broker, "maxlen") + discarded(broker, "session_evicted") > 100
         names(broker, "slow_subscriber", "Client camera")
-        if not lasts_s:
+        if lasts_s:
+            assert discarded(broker, "maxlen") > 100
+        else:
             eventually(lambda: len(api(broker, "GET", "mqtt/clients")[1]) == 2, 60)
-        broker.kill()
-        broker.start()
-        [loss] = api(broker, "GET", "losses")[1]
-        reason = "memory_low" if lasts_s else "session_evicted"
-        assert (loss["kind"], loss["name"], loss["reason"]) == ("mqtt_client", "camera", reason)
-        assert loss["messages"] > 100 and "were lost" in findings(broker, "messages_lost")
+            assert_backlog_is_in_trash(broker)
+        assert api(broker, "GET", "losses")[1] == []
+
+
+def assert_backlog_is_in_trash(broker: Broker) -> None:
+    count = discarded(broker, "queue_deleted")
+    assert count > 100
+    eventually(lambda: [it["messages"] for it in api(broker, "GET", "trash")[1]] == [count])
+    broker.kill()
+    broker.start()
+    [item] = api(broker, "GET", "trash")[1]
+    assert api(broker, "PUT", "queues/%2F/frames", {"durable": True})[0] == 201
+    assert api(broker, "POST", f"trash/{item['id']}/restore", {"to": "frames"})[0] < 300
+    eventually(lambda: api(broker, "GET", "queues/%2F/frames")[1]["messages"] == count, 60)
 
 
 @pytest.mark.heavy

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::internal::Internal;
-use isthmus_model::loss::{Loss, LossReason};
 use isthmus_model::{AttachMode, ClientProblem, Lifetime, QueueId};
 
 use super::{ClientName, Dispatcher, MemoryLevel};
@@ -36,7 +35,7 @@ impl Dispatcher {
                 skipped.push(id);
                 allowed += bytes;
             } else if !self.shed(ledger, id, (total - allowed).min(bytes.div_ceil(2))) {
-                self.end_clean_session(id, bytes);
+                self.end_clean_session(ledger, id, bytes);
                 skipped.push(id);
                 // Smaller backlogs must not pay for what stays of this one.
                 allowed += bytes.saturating_sub(total - self.stats.subscriber_backlogs().0);
@@ -60,22 +59,17 @@ impl Dispatcher {
         let is_qos0 = matches!(queue.def.lifetime, Lifetime::Exclusive(_))
             && Internal::of_name(&queue.def.name) == Some(Internal::MqttSession)
             && consumer.is_some_and(|it| it.mode == AttachMode::ConsumeSettled);
-        let keeps_them = queue.has_dead_letter_target();
         let has_more =
             self.dead_letters().drop_at_most_once(ledger, id, is_qos0, before - bytes.min(before));
         let dropped = ready.saturating_sub(self.queues.get(id).map_or(0, |it| it.ready.len()));
         self.blame_subscriber(id, dropped);
-        // Nobody has asked for these discards, although they are counted as those of a limit.
-        if let Some(queue) = self.queues.get(id).filter(|_| !keeps_them) {
-            self.stats.record_loss(Loss::new(queue.subject(), LossReason::MemoryLow, dropped));
-        }
         self.stats.update_queue(&self.turn, &mut self.queues, id);
         has_more
     }
 
-    /// Deletes a queue that ends with its connection, which disconnects the client. Dropping some of
-    /// its messages instead would leave gaps that the client cannot notice.
-    fn end_clean_session(&mut self, id: QueueId, bytes: u64) {
+    /// Moves a queue that ends with its connection to the trash, which disconnects the client. Taking
+    /// only some of its messages would leave gaps that the client cannot notice.
+    fn end_clean_session(&mut self, ledger: &Ledger, id: QueueId, bytes: u64) {
         let Some(queue) = self.queues.get(id) else { return };
         let is_large = bytes > self.turn.options.shares.backlog_bytes() / 2
             || self.turn.memory_level == MemoryLevel::Alarm;
@@ -88,9 +82,7 @@ impl Dispatcher {
             && !self.catalog.is_dying(id)
         {
             self.blame_subscriber(id, messages);
-            self.queues.get_mut(id).into_iter().for_each(|it| it.rare_mut().is_evicted = true);
-            self.topology_editor().delete_in_steps(id);
-            self.clean_up_deleted_queues();
+            self.delete_to_trash(ledger, id);
         }
     }
 

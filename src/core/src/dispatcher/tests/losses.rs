@@ -4,8 +4,8 @@ use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
 use isthmus_model::{Command, DiscardReason, ManageOp};
 
 use super::rig::*;
+use crate::Fact;
 use crate::losses::Row;
-use crate::{Fact, MemoryLevel};
 
 fn recorded(rig: &Rig) -> Vec<(String, &'static str, u64)> {
     let rows = Row::all(rig.ledger.settings()).map(|row| row.loss);
@@ -82,19 +82,20 @@ fn an_acknowledgement_leaves_a_loss_that_is_not_committed_yet() {
 }
 
 #[test]
-fn what_low_memory_drops_is_a_loss_of_its_client() {
-    let (mut rig, name) = (Rig::new(), "mqtt-subscription-deafqos1");
-    rig.limit_memory(1_600_000);
-    rig.open("app");
-    rig.declare("app", queue(name));
-    (0..300).for_each(|_| _ = rig.publish("app", [transient(name, "x".repeat(1000))]));
+fn a_new_virtual_host_does_not_inherit_losses() {
+    let mut rig = rig();
+    let declare = |rig: &mut Rig| {
+        rig.manage("app", ManageOp::DeclareVhost { name: "shop".into() });
+        rig.run();
+        Vec::from_iter(Row::all(rig.ledger.settings()).map(|row| row.loss))
+    };
+    let loss =
+        |vhost, name| Loss { subject: Subject::new(SubjectKind::Bridge, vhost, name), ..gap(2) };
+    declare(&mut rig);
+    rig.dispatcher.record_loss(loss("shop", "b"));
+    rig.advance_ms(100);
+    assert_eq!(declare(&mut rig), [loss("shop", "b")], "it exists");
+    rig.delete_vhost("app", "shop");
     rig.run();
-    rig.advance_ms(3000);
-    rig.dispatcher.set_memory_level(MemoryLevel::Low);
-    rig.run();
-    let dropped = 300 - rig.counts(name).0;
-    rig.delete("app", name);
-    rig.run();
-    rig.crash();
-    assert_eq!(recorded(&rig), [("deaf".into(), "memory_low", dropped)]);
+    assert_eq!(declare(&mut rig), [loss("", "shop/b")]);
 }

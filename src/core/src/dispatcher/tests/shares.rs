@@ -73,7 +73,7 @@ fn a_burst_for_a_healthy_subscriber_outlasts_smaller_stalled_backlogs() {
 }
 
 #[test]
-fn a_clean_session_loses_its_queue_instead_of_single_messages() {
+fn the_whole_queue_of_a_clean_session_goes_to_the_trash() {
     let mut rig = rig();
     let lifetime = Lifetime::Exclusive(rig.open("device"));
     let queues =
@@ -87,7 +87,10 @@ fn a_clean_session_loses_its_queue_instead_of_single_messages() {
         let exists = queues.each_ref().map(|name| rig.find_status(name).is_some());
         assert_eq!(exists, [0, 1, 2, 3].map(|at| at >= deleted), "{level:?}");
     }
-    assert_eq!(rig.discarded(), [("session_evicted", 336)]);
+    rig.crash();
+    let trash = rig.dispatcher.trash(&rig.ledger);
+    let kept = Vec::from_iter(trash.iter().map(|item| (&*item.queue, item.messages)));
+    assert_eq!(kept, [(&*queues[0], 300), (&*queues[1], 36)]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use isthmus_model::internal::{Internal, TRASH_PREFIX, parking_queue};
 use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
 use isthmus_model::trash::TRASH_VHOST;
 use isthmus_model::{
-    CommandError, QueueDef, QueueId, Reply, Sequence, SessionId, Table, Time, Value,
+    CommandError, Lifetime, QueueDef, QueueId, Reply, Sequence, SessionId, Table, Time, Value,
 };
 
 pub(super) use self::captures::Capture;
@@ -285,6 +285,10 @@ impl TopologyEditor<'_> {
             return None;
         }
         let short = trash_record::new(BROKER, self.turn.unix_time().as_millis(), bytes);
+        // It cannot exist without its connection.
+        if matches!(def.lifetime, Lifetime::Exclusive(_)) {
+            return Some(short);
+        }
         let (mut whole, topology) = (short.clone(), &self.catalog.topology);
         trash_record::add_definition(&mut whole, topology, &queue.vhost, &def, &attributes);
         // The messages can be restored to another queue even without the definition.

@@ -53,9 +53,6 @@ fn description(reason: LossReason) -> &'static str {
         }
         LossReason::Discarded(DiscardReason::DeadLetterCycle) => "Its dead letters formed a cycle.",
         LossReason::Discarded(_) => "The broker discarded them.",
-        LossReason::MemoryLow => {
-            "The subscriber was not reading its QoS 0 messages while memory was low."
-        }
         LossReason::LinkQueueFull => "Its queue stayed full, so a federation link stopped waiting.",
         LossReason::DiskFull => {
             "They were only in memory, and the disks had no space for them when the leader stopped."
@@ -69,7 +66,7 @@ fn description(reason: LossReason) -> &'static str {
             "SNS could not deliver them, and an earlier release did not park them."
         }
         LossReason::SnsDiscarded => "They were not delivered, and were discarded on request.",
-        LossReason::NotInTrash => "An operator deleted them, and the trash could not keep them.",
+        LossReason::NotInTrash => "They were deleted, and the trash could not keep them.",
         LossReason::TrashEvicted => "The trash had them, and the disk space was needed.",
         LossReason::DatabaseRollback => "The database lost them, and they cannot be reloaded.",
         LossReason::RedriveRollback => "The database lost them after a redrive.",

@@ -129,7 +129,7 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
             "is not reading its messages fast enough",
             format!(
                 "{were} dropped from {subject}, because that queue was full or memory was low. Low \
-                 memory can also end a connection."
+                 memory can also end a connection, whose backlog is then in the trash."
             ),
             "Fix or block the client, or narrow its subscriptions.",
         ),
