@@ -11,6 +11,7 @@ from broker import Broker
 from encrypted import connect
 from helpers import eventually
 from test_cli import Cli
+from test_management import ask
 from test_mqtt import api
 
 
@@ -275,6 +276,22 @@ def test_a_preview_shows_every_omitted_field_that_an_import_resets(own_isthmus) 
     assert not wrong
 
 
+def test_an_import_keeps_the_password_and_tags_that_an_entry_omits(own_isthmus) -> None:
+    def imported(**fields) -> tuple[bool, list[str], bool]:
+        document = {"users": [{"name": "app"} | fields]}
+        preview = api(own_isthmus, "POST", "definitions-preview", document)[1]
+        assert api(own_isthmus, "POST", "definitions", document)[0] == 204
+        user = api(own_isthmus, "GET", "users/app")[1]
+        differs = any(one["kind"] == "changed" for one in preview["differences"])
+        return user["password_hash"] != "", user["tags"], differs
+
+    api(own_isthmus, "PUT", "users/app", {"password": "secret", "tags": ["management"]})
+    assert imported() == (True, ["management"], False)
+    assert ask(own_isthmus, "GET", "whoami", None, "app:secret").status == 200
+    assert imported(tags=[]) == (True, [], True)
+    assert imported(password="") == (False, [], True)
+
+
 def test_an_import_asks_before_it_locks_users_out(own_isthmus, tmp_path) -> None:
     def prompt(*users: dict) -> str:
         file.write_text(json.dumps({"users": users}))
@@ -285,7 +302,7 @@ def test_an_import_asks_before_it_locks_users_out(own_isthmus, tmp_path) -> None
     cli, file = Cli(own_isthmus, tmp_path), tmp_path / "file.json"
     cli("users create app")
     guest = {"name": "guest", "password": "guest", "tags": ["adminstrator"]}
-    assert "and remove the password of 1 user" in prompt({"name": "app", "tags": []})
+    assert "and remove the password of 1 user" in prompt({"name": "app", "password_hash": ""})
     assert "and remove the last administrator" in prompt(guest)
     assert "[y/N]" not in prompt(guest, {"name": "app", "password": "a", "tags": ["administrator"]})
 

@@ -312,6 +312,7 @@ impl Checker {
             ));
         }
         let mut body: PutUser = fields("users", entry)?;
+        let omits_password = body.password.is_none() && body.password_hash.is_none();
         body.password = body.password.filter(|password| !password.is_empty());
         let limits = mem::take(&mut body.limits);
         let before = self.existing.directory.user(name).cloned();
@@ -320,12 +321,13 @@ impl Checker {
         if unusable.is_some() {
             body.password_hash = None;
         }
+        body.tags = body.tags.or_else(|| Some(before.as_ref()?.tags.clone()));
         let user = user::definition(&self.existing.hashing, before.as_deref(), name, body);
         let mut user = user.map_err(|error| invalid(error.to_string()))?;
+        if let Some(before) = before.filter(|_| omits_password || unusable.is_some()) {
+            user.password_hash = before.password_hash.clone();
+        }
         if let Some(reason) = unusable {
-            if let Some(before) = before {
-                user.password_hash = before.password_hash.clone();
-            }
             let action = "set a password with PUT /api/users/NAME";
             let left_out = LeftOut::new("users", entry, LeftOutCode::Unsupported, reason, action);
             self.left_out.push(left_out.field("password_hash"));

@@ -30,7 +30,6 @@ fn defaults(section: &str) -> Value {
         }
         "bindings" => json!({ "routing_key": "", "arguments": {} }),
         "policies" => json!({ "apply-to": "all", "priority": 0 }),
-        "users" => json!({ "tags": [] }),
         "permissions" => json!({ "publish": [], "subscribe": [], "topic_exchange": null }),
         "iam_users" => json!({ "vhost": null, "policies": null, "tags": null }),
         "iam_roles" => {
@@ -61,10 +60,17 @@ fn normalized(section: &str, entry: &Value, vhost: Option<&str>) -> Option<Objec
             *value = default.clone();
         }
     }
-    if section == "users" && text("password").is_empty() && entry["password_hash"].is_null() {
-        // An import removes the password.
-        object.insert("password_hash".to_owned(), "".into());
-        object.remove("hashing_algorithm");
+    if section == "users" {
+        if let Some(tags @ Value::Null) = object.get_mut("tags") {
+            *tags = json!([]);
+        }
+        if entry["password_hash"].is_null() {
+            object.retain(|field, _| field != "password_hash" && field != "hashing_algorithm");
+            // An import removes the password.
+            if entry["password"] == "" {
+                object.insert("password_hash".to_owned(), "".into());
+            }
+        }
     }
     if text("component") == query::COMPONENT
         && let Some(Value::Object(value)) = object.get_mut("value")

@@ -193,13 +193,15 @@ fn summarize(preview: &ImportPreview) -> Summary {
         let users = counted(removed.len() as u64, "user");
         let names = removed[..removed.len().min(NAMED_MAX)].join(", ");
         let more = if removed.len() > NAMED_MAX { ", ..." } else { "" };
-        summary.lines.push(format!("warning: the file has no password for {users}: {names}{more}"));
+        summary
+            .lines
+            .push(format!("warning: the file has an empty password for {users}: {names}{more}"));
         summary.harms.push(format!("remove the password of {users}"));
     }
     if preview.removes_last_administrator {
         summary.lines.push(
-            "warning: the import removes the last administrator, and recovery needs a restart of \
-             every node"
+            "warning: the import removes the last administrator, and only the local credential on a \
+             node's machine can create another"
                 .to_owned(),
         );
         summary.harms.push("remove the last administrator".to_owned());

@@ -153,7 +153,11 @@ fn default_user(
 fn hash_password(user: &mut Object, plan: &mut Plan) {
     let Some(password) = user.remove("password") else { return };
     // As in RabbitMQ, a hash takes precedence.
-    if !user.text("password_hash").is_empty() || password == "" {
+    if !user.text("password_hash").is_empty() {
+        return;
+    }
+    if password == "" {
+        user.value["password_hash"] = "".into();
         return;
     }
     let password = password.as_str();
