@@ -34,6 +34,13 @@ def set_policy(broker, user, pattern, definition, apply_to="all"):
 @pytest.mark.parametrize(("pattern", "definition", "missing"), [
     ("^payroll$", {DLX: "shop.dead"}, "read access to queue 'payroll'"),
     ("^payroll$", {"message-ttl": 0}, "read access to queue 'payroll'"),
+    ("^payroll$", {"expires": 1000}, "read access to queue 'payroll'"),
+    ("^payroll$", {"expires-when-empty": 1000}, "read access to queue 'payroll'"),
+    ("^payroll$", {"max-age": "1s"}, "read access to queue 'payroll'"),
+    ("^payroll$", {"last-value-key": "JMSType"}, "read access to queue 'payroll'"),
+    ("^payroll$", {"x-message-deduplication": True}, "read access to queue 'payroll'"),
+    ("^payroll$", {"undeliverable": "discard"}, "read access to queue 'payroll'"),
+    ("^payroll$", {"transient-messages": "memory"}, "read access to queue 'payroll'"),
     (".*", {"max-length": 0}, "read access"),
     (r"^Consumer\.shop\.", {"max-length": 0}, "all queues, exchanges and topics"),
     ("^shop", {DLX: "shop.dead"}, "read access"),
@@ -64,6 +71,8 @@ def test_refused(broker, pattern, definition, missing):
     (r"^shop\.", {DLX: "shop.dead", KEY: "any", ALTERNATE: "shop.rest"}),
     (r"^shop\.f$", {"federation-upstream": "plain"}),
     (r"^shop\.", {"max-length": 1000}),
+    (r"^shop\.", {"expires": 3_600_000}),
+    ("^payroll$", {"transient-messages": "store", "undeliverable": "park"}),
 ])
 def test_allowed(broker, pattern, definition):
     assert set_policy(broker, "shop", pattern, definition).status in (201, 204)

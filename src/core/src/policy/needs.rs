@@ -7,7 +7,7 @@ use isthmus_model::{Action, Table, Value};
 use isthmus_pattern::{NameSet, Names};
 
 use super::names::may_overlap;
-use super::{ApplyTo, Policy};
+use super::{ApplyTo, Policy, TransientMessages};
 
 /// Server-named queues and those of links. Like subscriptions, they hold messages that the permission
 /// for their name does not give access to.
@@ -137,7 +137,7 @@ impl Policy {
                 }
             }
         }
-        if has_queues && let Some(key) = self.dead_lettering_key() {
+        if has_queues && let Some(key) = self.removing_key() {
             add(key, Action::Read, Subject::Queues, &matched);
         }
         // Like a length limit of 0, it discards everything while a queue has no consumer.
@@ -157,8 +157,9 @@ impl Policy {
         needs
     }
 
-    /// A key that can push messages into the dead-letter target that a queue already has.
-    fn dead_lettering_key(&self) -> Option<&'static str> {
+    /// A key that can discard messages, or push them into the dead-letter target that a queue
+    /// already has. Like a purge, that needs the read permission.
+    fn removing_key(&self) -> Option<&'static str> {
         let definition = &self.definition;
         let keys = [
             ("message-ttl", definition.message_ttl_ms.is_some()),
@@ -167,6 +168,16 @@ impl Policy {
             ("overflow", definition.overflow.is_some()),
             ("delivery-limit", definition.delivery_limit.is_some()),
             ("consumer-timeout", definition.consumer_timeout_ms.is_some()),
+            ("expires", definition.expires_ms.is_some()),
+            ("expires-when-empty", definition.expires_when_empty_ms.is_some()),
+            ("max-age", definition.stream.age_ms_max.is_some()),
+            ("last-value-key", definition.last_value_key.is_some()),
+            ("x-message-deduplication", definition.dedup.is_enabled == Some(true)),
+            ("undeliverable", definition.discards_undeliverable == Some(true)),
+            (
+                "transient-messages",
+                definition.transient_messages == Some(TransientMessages::Memory),
+            ),
         ];
         keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
     }
