@@ -322,6 +322,30 @@ def test_a_batch_that_the_client_has_reordered_stays_unacknowledged(
     assert again == {b"2": 1, b"3": 1, b"4": 0}
 
 
+@pytest.mark.parametrize("expiration, left", [(0, [b"0", b"1", b"2", b"3"]), (2**42, [b"3"])])
+def test_a_transaction_may_skip_only_messages_that_expire(
+    broker: Broker, client: OpenWire, name: str, expiration: int, left: list[bytes]
+) -> None:
+    queue, transaction = f"queue://{name}", client.local()
+    for number in range(4):
+        client.send(queue, Message(b"%d" % number, expiration=expiration * (number == 1)))
+    client.consume(queue)
+    got = [client.receive() for _ in range(4)]
+    client.transact(transaction, wire.BEGIN)
+    if expiration:
+        client.ack_batch(got[0], got[2], 2, transaction)
+        client.transact(transaction, wire.COMMIT)
+    else:
+        with pytest.raises(Refused, match="JMSException: Unmatched acknowledge"):
+            client.ack_batch(got[0], got[2], 2, transaction)
+        with pytest.raises(Refused, match="rolled back: Unmatched acknowledge"):
+            client.transact(transaction, wire.COMMIT)
+    client.request(wire.REMOVE, client.object(122, 2) + wire.i64(-1))
+    with OpenWire(broker.ports["any"]).login() as other:
+        other.consume(queue)
+        assert [other.receive().content for _ in left] == left
+
+
 @pytest.mark.parametrize("first, last", [(0, 2), (2, 0)])
 def test_a_non_durable_subscriber_may_reorder_a_batch(
     client: OpenWire, name: str, first: int, last: int

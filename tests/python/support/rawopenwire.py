@@ -323,9 +323,9 @@ class OpenWire:
         covered = bytes([kind]) + message.id * 2 + i32(1)
         self.request(ACK, NULL + transaction + self.object(122, 2) + covered + cause)
 
-    def ack_batch(self, first: Message, last: Message, count: int) -> None:
+    def ack_batch(self, first: Message, last: Message, count: int, transaction: bytes = NULL) -> None:
         covered = bytes([STANDARD]) + first.id + last.id + i32(count)
-        self.request(ACK, NULL * 2 + self.object(122, 2) + covered + NULL)
+        self.request(ACK, NULL + transaction + self.object(122, 2) + covered + NULL)
 
     def local(self) -> bytes:
         """The id of a local transaction."""

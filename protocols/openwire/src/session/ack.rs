@@ -14,6 +14,10 @@ use super::poison::DUPLICATE_CAUSE;
 use crate::codec::{Ack, AckKind, Request};
 use crate::fault::Exception;
 
+const REORDERED: &str = "Unmatched acknowledge: the batch differs from the order of delivery, so its \
+                         messages stay unacknowledged. Set jms.messagePrioritySupported=false, or \
+                         use INDIVIDUAL_ACKNOWLEDGE or jms.transactedIndividualAck=true";
+
 /// Adds a settlement to the last command if that settles too, and to a new command otherwise.
 #[inline]
 fn settle_quietly(commands: &mut VecDeque<BrokerCommand>, settlement: Settlement) {
@@ -43,7 +47,10 @@ impl OpenWireSession {
             Some((_, Ok(range))) => Some(range),
             Some((key, Err(Unmatched::Reordered(range)))) => {
                 if !self.ends_with_consumer(key, range.start) {
-                    return self.refuse_reordered(request, key, range);
+                    let fault = Exception::Jms.with(REORDERED);
+                    self.transactions.fail(transaction, &fault);
+                    self.keep_reordered(key, range);
+                    return self.refuse(request, &fault);
                 }
                 Some(range)
             }
@@ -120,15 +127,11 @@ impl OpenWireSession {
     }
 
     /// Keeps the deliveries of `range` unacknowledged, as ActiveMQ does.
-    fn refuse_reordered(&mut self, request: Request, key: usize, range: Range<usize>) {
+    fn keep_reordered(&mut self, key: usize, range: Range<usize>) {
         let consumer = &mut self.consumers.all[key];
         // The application has seen both ends, so they must return as redelivered.
         consumer.seen_up_to = consumer.seen_up_to.max(consumer.unacked[range.end - 1].tag);
         self.update_credit(key);
-        let text = "Unmatched acknowledge: the batch differs from the order of delivery, so its \
-                    messages stay unacknowledged. Set jms.messagePrioritySupported=false, or use \
-                    INDIVIDUAL_ACKNOWLEDGE";
-        self.refuse(request, &Exception::Jms.with(text));
     }
 
     /// Settles deliveries, and responds once that is stored.

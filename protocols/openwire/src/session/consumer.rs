@@ -29,6 +29,8 @@ pub(super) struct Entry {
     pub(super) queue: QueueId,
     pub(super) sequence: Sequence,
     pub(super) epoch: LeaseEpoch,
+    /// Whether the message has an expiration, at which the client skips it.
+    pub(super) expires: bool,
 }
 
 impl Entry {
@@ -179,10 +181,18 @@ impl Consumer {
             let is_sure = !is_reversed && count == range.len();
             return is_sure.then_some(range).ok_or(Unmatched::Unknown);
         }
-        // As in ActiveMQ, only these must have the right count. In a transaction, old clients leave
-        // expired messages out of it.
-        let is_checked = ack.kind == AckKind::Standard && ack.transaction.is_none();
+        let is_standard = ack.kind == AckKind::Standard;
+        let is_checked = is_standard && ack.transaction.is_none();
+        // In a transaction, old clients leave expired messages out of the count. Any other message
+        // that it lacks has not reached the application, and the commit would remove it.
+        let skips_messages = || {
+            count < range.len()
+                && count < self.unacked.range(range.clone()).filter(|it| !it.expires).count()
+        };
         match (is_checked, is_reversed) {
+            (false, false) if is_standard && ack.first.is_some() && skips_messages() => {
+                Err(Unmatched::Reordered(range))
+            }
             (true, _) if is_reversed || !is_counted => Err(Unmatched::Reordered(range)),
             (_, true) => Err(Unmatched::Unknown),
             (_, false) => Ok(range),

@@ -210,7 +210,16 @@ impl OpenWireSession {
         let (tag, fingerprint) = (self.consumers.make_tag(), head.id.fingerprint());
         let consumer = &mut self.consumers.all[target.consumer];
         let Delivery { consumer: source, queue, epoch, .. } = *delivery;
-        consumer.unacked.push_back(Entry { tag, fingerprint, source, queue, sequence, epoch });
+        let expires = head.fields.expiration > 0;
+        consumer.unacked.push_back(Entry {
+            tag,
+            fingerprint,
+            source,
+            queue,
+            sequence,
+            epoch,
+            expires,
+        });
         let (batch, mut text) = (&*delivery.batch, Vec::new());
         let advisory = data_structure(delivery, head, self.peer.version)
             .filter(|_| !self.config.is_translated);
