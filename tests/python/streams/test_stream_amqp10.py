@@ -193,9 +193,8 @@ def test_starts(client, filled):
 
 
 def test_invalid_starts(client, filled):
-    for value in (-1, 1.5):
-        link = client.receiver(filled, filter=start(value))
-        assert (client.attached.source.filter, client.drain(link)) == ({}, [])
+    link = client.receiver(filled, filter=start(None))
+    assert (client.attached.source.filter, client.drain(link)) == ({}, [])
     with pytest.raises(Refused):
         client.receiver(filled, filter=start("yesterday"))
 

@@ -19,7 +19,7 @@ from proton import (
     ushort,
 )
 
-from rawamqp10 import connect, section, selector
+from rawamqp10 import Refused, connect, section, selector
 
 UUID = uuid.UUID("00112233-4455-6677-8899-aabbccddeeff")
 FIELDS = {
@@ -228,7 +228,7 @@ def sql(text):
 
 @pytest.fixture(scope="module")
 def select(stream_peer):
-    """Returns the bodies that pass a filter set, or None if a filter is not in force."""
+    """Returns the bodies that pass a filter set, or None if a filter is refused or not in force."""
     name = stream_peer.declare(f"filters-{uuid.uuid4()}")
     messages = [
         section(0x70, [True, ubyte(9)]) + section(0x73, [*FIELDS.values()]) + section(0x74, FIRST),
@@ -252,14 +252,18 @@ def select(stream_peer):
         assert [client.receive(link).body for _ in range(5)][-1] == b"e"
 
         def run(filters):
-            link = client.receiver(f"/queues/{name}", filter=start | filters)
+            try:
+                link = client.receiver(f"/queues/{name}", filter=start | filters)
+            except Refused as refusal:
+                assert "invalid-field: invalid filter" in str(refusal)
+                return None
             is_in_force = client.attached.source.filter.keys() == (start | filters).keys()
             found = b"".join(client.bodies(link)).decode()
             client.detach(link)
             assert is_in_force or found == "abcde"
             return found if is_in_force else None
 
-        run.client = client
+        run.attach = lambda filters: client.receiver(f"/queues/{name}", filter=filters)
         yield run
 
 
@@ -329,7 +333,15 @@ def test_all_kinds_of_filters_combine(select):
 
 
 @pytest.mark.isthmus_only
-def test_the_link_says_why_a_filter_is_not_in_force(select):
-    assert select(sql("n = 7 and x = 1")) is None
-    reason = select.client.attached.properties["isthmus:filter-error"]
-    assert reason.startswith("sql-filter: at character 7: found 'and'")
+@pytest.mark.parametrize(
+    ("filters", "reason"),
+    [
+        (sql("n = 7 and x = 1"), "'sql-filter': at character 7: found 'and'"),
+        (properties({"colour": "red"}), "'p': "),
+        (sql("n = 7") | {"b": Described(ulong(0x120), "n < 0")}, "'b': another filter has the same type"),
+        ({"rabbitmq:stream-offset-spec": -1}, "'rabbitmq:stream-offset-spec': expected a string"),
+    ],
+)
+def test_an_invalid_filter_refuses_the_link(select, filters, reason):
+    with pytest.raises(Refused, match=f"invalid-field: invalid filter {reason}"):
+        select.attach(filters)

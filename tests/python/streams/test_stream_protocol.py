@@ -7,6 +7,7 @@ import time
 import urllib.request
 
 import pytest
+from proton import Message
 
 from helpers import exchange_exists, queue_exists
 from rawstream import (
@@ -94,6 +95,27 @@ def test_the_secret_is_refreshed_but_the_user_stays(stream_peer, client, name):
     assert client.create(name) == Code.OK
     add_user(stream_peer, name)
     assert client.authenticate(name, "secret") == Code.USER_CHANGED
+
+
+@pytest.mark.isthmus_only
+@pytest.mark.parametrize(
+    ("claimed", "tags", "is_kept"), [("", "", True), ("payroll", "", False), ("payroll", "impersonator", True)]
+)
+def test_a_publisher_cannot_claim_another_user_id(stream_peer, connect, stream, claimed, tags, is_kept):
+    add_user(stream_peer, stream, write=".*", read=".*")
+    put(stream_peer, f"users/{stream}", {"password": "secret", "tags": tags})
+    client, claimed = connect().login(stream, "secret"), claimed or stream
+    assert client.declare_publisher(stream) == Code.OK
+    sent = Message(b"body", user_id=claimed.encode(), properties={"n": 1}, inferred=True).encode()
+    client.publish([bytes(sent)])
+    assert client.subscribe(stream) == Code.OK
+    (entry,), got = client.messages(1), Message()
+    got.decode(entry)
+    if is_kept:
+        assert entry == sent
+    else:
+        assert not got.user_id
+        assert (bytes(got.body), got.properties) == (b"body", {"n": 1, "isthmus-user-id": claimed})
 
 
 def test_metadata_names_the_advertised_address(stream_peer, client, stream):

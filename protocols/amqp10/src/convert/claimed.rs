@@ -31,7 +31,7 @@ pub(super) fn write_properties(out: &mut Vec<u8>, sections: &Sections<'_>, keeps
 }
 
 /// `message` with its `user-id` moved, if it is valid and names somebody other than `login`.
-pub(crate) fn without_claimed_user(message: &[u8], login: &str) -> Option<Vec<u8>> {
+pub fn without_claimed_user(message: &[u8], login: &str) -> Option<Vec<u8>> {
     let sections = Sections::read(message).ok()?;
     let user = sections.properties().ok()?.user_id?.0;
     if user.is_empty() || user == login.as_bytes() || sections.check().is_err() {

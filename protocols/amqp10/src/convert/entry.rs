@@ -1,6 +1,7 @@
 //! How an entry of RabbitMQ's stream protocol is stored ([`EncodingId::STREAM`]).
 //!
-//! An entry is an AMQP 1.0 message by convention, and any bytes must come back unchanged. A valid
+//! An entry is an AMQP 1.0 message by convention, and any bytes must come back unchanged, except for
+//! a `user-id` that is not the publisher's, which its session moves to an application property. A valid
 //! message is split into head and body like one of an AMQP 1.0 client. Anything else is all body.
 //! If head and body alone do not restore the entry and its filter value, the head has a prefix: a
 //! tag, and the filter value after its length in two bytes. Sections begin with 0, and no tag is 0.
@@ -48,26 +49,36 @@ impl<'a> EntryHead<'a> {
     }
 }
 
-/// How many bytes of an entry are its [`EntryHead::sections`], and the record's body if that is not
-/// the rest of the entry.
+/// How an entry is divided into a record's head and body.
+#[derive(Debug, Default)]
+pub struct Split {
+    /// How many of its bytes are [`EntryHead::sections`].
+    pub head_len: usize,
+    /// The record's body, if that is not the rest of the entry.
+    pub converted: Option<Vec<u8>>,
+    /// Whether it has a `user-id`.
+    pub names_user: bool,
+}
+
+/// Divides an entry.
 #[inline]
-pub fn split(entry: &[u8]) -> (usize, Option<Vec<u8>>) {
+pub fn split(entry: &[u8]) -> Split {
     match *entry {
         // Most messages are one data section.
         [0, code::SMALL_ULONG, 0x75, code::BINARY8, len, ref body @ ..]
             if body.len() == usize::from(len) =>
         {
-            (5, None)
+            Split { head_len: 5, ..Split::default() }
         }
         [0, code::SMALL_ULONG, 0x75, code::BINARY32, a, b, c, d, ref body @ ..]
             if body.len() == u32::from_be_bytes([a, b, c, d]) as usize =>
         {
-            (8, None)
+            Split { head_len: 8, ..Split::default() }
         }
         [0, code::SMALL_ULONG | code::ULONG | code::SYMBOL8 | code::SYMBOL32, ..] => {
-            Draft::read(entry, 0).map_or((0, None), Draft::into_split)
+            Draft::read(entry, 0).map(Draft::into_split).unwrap_or_default()
         }
-        _ => (0, None),
+        _ => Split::default(),
     }
 }
 

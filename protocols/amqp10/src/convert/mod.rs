@@ -16,7 +16,7 @@ mod outgoing;
 mod stored;
 pub(crate) mod value;
 
-pub(crate) use claimed::without_claimed_user;
+pub use claimed::without_claimed_user;
 pub use foreign::Foreign;
 pub(crate) use foreign::filtered_head;
 pub use neutral::Amqp10Encoding;

@@ -8,6 +8,7 @@ use isthmus_model::{
 };
 
 use super::DELAY;
+use super::entry::Split;
 use super::outgoing::write_section;
 use super::value::{Tree, count, to_value};
 use crate::codec::{
@@ -88,8 +89,9 @@ impl<'a> Draft<'a> {
     }
 
     /// How many of its bytes are the record's head, and the record's body if that is not the rest.
-    pub(super) fn into_split(self) -> (usize, Option<Vec<u8>>) {
-        (self.head_len, self.converted)
+    pub(super) fn into_split(self) -> Split {
+        let names_user = self.properties.user_id.is_some();
+        Split { head_len: self.head_len, converted: self.converted, names_user }
     }
 
     /// The bytes that it takes in a queue.

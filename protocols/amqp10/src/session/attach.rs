@@ -276,11 +276,7 @@ impl Amqp10Session {
             name: request.name,
             handle: place.handle,
             snd_settle_mode: request.snd_settle_mode.or(Some(MODE_MIXED)),
-            properties: if is_paired && stream.properties.item().is_null() {
-                paired.item()
-            } else {
-                stream.properties.item()
-            },
+            properties: if is_paired { paired.item() } else { Item::NULL },
             ..Attach::default()
         };
         let answer = match request.role {

@@ -9,7 +9,7 @@ use isthmus_contract::{
     Secret,
 };
 use isthmus_model::stream::StreamOp;
-use isthmus_model::{Table, Time, Value};
+use isthmus_model::{Reply, Table, Time, Value};
 
 use super::requests::{Served, Step, last_reply, then};
 use super::{SessionConfig, StreamSession};
@@ -87,6 +87,8 @@ pub(super) struct Peer {
     properties: Table,
     /// The mechanism and the user name that it has logged in with.
     login: Option<(&'static str, String)>,
+    /// The only `user-id` that its messages may have; `None` for an impersonator.
+    pub(super) user_id: Option<Arc<str>>,
     heartbeat: HeartbeatTimer,
     heartbeat_s: u32,
     handshake_deadline: Time,
@@ -102,6 +104,7 @@ impl Peer {
             idle: IdleTimer::new(now),
             properties: Table::default(),
             login: None,
+            user_id: None,
             heartbeat: HeartbeatTimer::new(),
             heartbeat_s: config.heartbeat_s,
             handshake_deadline: now + config.handshake_timeout,
@@ -201,8 +204,11 @@ impl StreamSession {
         let login = (mechanism, user.to_owned());
         self.commands.ask(|token| Command::Authenticate { token, credentials });
         then(move |session, answers| {
-            last_reply(answers)
+            let reply = last_reply(answers)
                 .map_err(|e| refused(Code::AuthenticationFailure, "login failed", &e))?;
+            if let Reply::Authenticated { user, impersonates } = reply {
+                session.peer.user_id = (!impersonates).then_some(user);
+            }
             session.respond(Code::Ok);
             if session.peer.login.replace(login).is_none() {
                 session.offer_tuning();

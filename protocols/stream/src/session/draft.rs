@@ -1,7 +1,10 @@
 //! From the entries of Publish frames to a batch. Messages stay where they were read.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
-use isthmus_amqp10::convert::entry::{EntryHead, split};
+use isthmus_amqp10::convert::entry::{EntryHead, Split, split};
+use isthmus_amqp10::convert::without_claimed_user;
 use isthmus_contract::Input;
 use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span};
 
@@ -29,16 +32,25 @@ pub(super) struct Draft {
     appended: Vec<u8>,
     routing_key: Span,
     message_bytes_max: usize,
+    /// The only `user-id` that its messages may have; `None` for any.
+    user_id: Option<Arc<str>>,
     /// The cost of work that has left no bytes.
     overhead: usize,
 }
 
 impl Draft {
     /// Other protocols see the messages as published to `stream` through the default exchange.
-    pub(super) fn new(stream: &str, message_bytes_max: usize) -> Draft {
+    pub(super) fn new(stream: &str, message_bytes_max: usize, user_id: Option<Arc<str>>) -> Draft {
         let routing_key = Span { start: APPENDED, len: stream.len() as u32 };
         let appended = stream.as_bytes().to_vec();
-        Draft { records: Vec::new(), appended, routing_key, message_bytes_max, overhead: 0 }
+        Draft {
+            records: Vec::new(),
+            appended,
+            routing_key,
+            message_bytes_max,
+            user_id,
+            overhead: 0,
+        }
     }
 
     /// The memory and work that it has taken beyond the input, in bytes.
@@ -110,7 +122,15 @@ impl Draft {
         if message.len() > self.message_bytes_max {
             return None;
         }
-        let (head_len, converted) = split(message);
+        let Split { head_len, converted, names_user } = split(message);
+        // AMQP consumers of the stream trust that field.
+        if names_user
+            && let Some(user) = &self.user_id
+            && let Some(moved) = without_claimed_user(message, user)
+        {
+            let start = self.append(&moved).start;
+            return self.add_message(&moved, start, filter_value);
+        }
         let mut head = Span { start, len: head_len as u32 };
         let mut body = Span { start: head.end(), len: (message.len() - head_len) as u32 };
         if let Some(converted) = &converted {

@@ -132,7 +132,8 @@ impl StreamSession {
     pub(super) fn publish(&mut self, input: &mut Input) -> Result<(), Fault> {
         let (id, mut run) = (self.publishing.publisher, Run::default());
         let known = self.publishers.get(&id);
-        let mut draft = known.map(|known| Draft::new(&known.stream, self.config.message_bytes_max));
+        let (bytes_max, user_id) = (self.config.message_bytes_max, &self.peer.user_id);
+        let mut draft = known.map(|known| Draft::new(&known.stream, bytes_max, user_id.clone()));
         let result = self.read_run(input.bytes(), &mut run, draft.as_mut());
         let Some((publisher, draft)) = self.publishers.get_mut(&id).zip(draft) else {
             input.skip(run.len);

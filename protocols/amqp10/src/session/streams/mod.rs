@@ -1,7 +1,7 @@
 //! The filter set of a link that reads a stream, as RabbitMQ interprets it.
 //!
-//! An invalid filter does not fail the link. It is left out of the answer (3.5.3), and a link
-//! property gives the reason. Only an invalid JMS selector is an error, as JMS requires.
+//! An unknown filter is left out of the answer (3.5.3). An invalid one fails the link, which would
+//! otherwise get the messages that it was meant to exclude.
 
 mod condition;
 
@@ -15,15 +15,12 @@ use isthmus_selector::sql::SqlFilter;
 
 use self::condition::Condition;
 use super::filters;
-use crate::codec::{Compound, Encode, Encoded, Item, Map, Symbol, Symbols, code, descriptor};
+use crate::codec::{Compound, Encode, Encoded, Item, Symbols, code, descriptor};
 use crate::convert::value::to_value;
 use crate::fault::{Fault, INVALID_FIELD};
 
 /// The link capabilities by which clients detect property filters and SQL filters.
 const CAPABILITIES: [&str; 2] = ["AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0"];
-
-/// The link property that says why a filter is not in force.
-const FILTER_ERROR: &str = "isthmus:filter-error";
 
 /// The filters that become consumer arguments. They have no numeric descriptors.
 const ARGUMENTS: [(&str, &str); 4] = [
@@ -37,7 +34,6 @@ const ARGUMENTS: [(&str, &str); 4] = [
 #[derive(Default)]
 pub(super) struct StreamLink {
     pub(super) capabilities: Encoded,
-    pub(super) properties: Encoded,
 }
 
 /// What a filter set asks of a stream.
@@ -132,12 +128,13 @@ fn echo(in_force: &mut Compound<'_>, key: Item<'_>, filter: Item<'_>) {
 impl StreamFilters {
     pub(super) fn read(set: Item<'_>, encodings: Encodings) -> Result<StreamFilters, Fault> {
         let (mut arguments, mut condition) = (Vec::new(), Condition::new(encodings));
-        let (mut applied, mut error, mut in_force) = (HashSet::new(), None, Encoded::default());
+        let (mut applied, mut in_force) = (HashSet::new(), Encoded::default());
         let mut map = Compound::map(&mut in_force.0);
-        // Of several filters of one kind the last applies, as in RabbitMQ.
-        for (key, filter) in set.entries().collect::<Vec<_>>().into_iter().rev() {
+        for (key, filter) in set.entries() {
             let Some((kind, value)) = Kind::of(key, filter) else { continue };
             let result = match kind {
+                // Clients send null for an option that is not set.
+                Kind::Argument(_) if value.is_null() => continue,
                 _ if !applied.insert(kind) => Err("another filter has the same type".to_owned()),
                 Kind::Argument(name) => {
                     argument(name, value).map(|value| arguments.push((name.to_owned(), value)))
@@ -155,25 +152,18 @@ impl StreamFilters {
                     condition.add_properties(value, number == descriptor::PROPERTIES_FILTER)
                 }
             };
-            match result {
-                Ok(()) => echo(&mut map, key, filter),
-                Err(why) => {
-                    let key = key.as_str().unwrap_or_default();
-                    error = Some(Fault::new(INVALID_FIELD, format!("{key}: {why}")));
-                }
-            }
+            result.map_err(|why| {
+                let key = key.as_str().unwrap_or_default();
+                Fault::new(INVALID_FIELD, format!("invalid filter '{key}': {why}"))
+            })?;
+            echo(&mut map, key, filter);
         }
         map.end();
-        let properties = error
-            .map(|error| Encoded::of(&Map(&[(Symbol(FILTER_ERROR), &error.description.as_str())])));
         Ok(StreamFilters {
             arguments,
             filter: (!condition.is_empty()).then(|| SharedFilter(Arc::new(condition))),
             in_force: if set.is_null() { Encoded::default() } else { in_force },
-            link: StreamLink {
-                capabilities: Encoded::of(&Symbols(&CAPABILITIES)),
-                properties: properties.unwrap_or_default(),
-            },
+            link: StreamLink { capabilities: Encoded::of(&Symbols(&CAPABILITIES)) },
         })
     }
 }

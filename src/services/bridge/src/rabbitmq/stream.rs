@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use isthmus_amqp10::codec::Sections;
-use isthmus_amqp10::convert::entry::{EntryEncoding, EntryHead, split};
+use isthmus_amqp10::convert::entry::{EntryEncoding, EntryHead, Split, split};
 use isthmus_model::stream::FILTER_VALUE;
 use isthmus_model::{Encoding, EncodingId, Value};
 use isthmus_stream::client::{Chunk, Command, Event, HEARTBEAT};
@@ -149,7 +149,7 @@ pub(super) async fn open(
 
 /// The message of an entry. One of a stream client keeps its bytes, whatever they are.
 pub(super) fn message(cx: &Context, reading: &Reading, entry: Vec<u8>) -> Message {
-    let (head_len, converted) = split(&entry);
+    let Split { head_len, converted, .. } = split(&entry);
     let sections = Sections::read(&entry[..head_len]).unwrap_or_default();
     let mut message = if sections.annotations.get("x-routing-key").is_null() {
         let named =
