@@ -70,6 +70,10 @@ impl isthmus_admin::Bridges for Managed {
         self.0.check_change(user, bridge)
     }
 
+    fn ends_remote_subscription(&self, bridge: (&str, &str)) -> bool {
+        self.0.ends_remote_subscription(bridge)
+    }
+
     fn summaries(&self) -> Vec<BridgeStatus> {
         self.0.summaries()
     }

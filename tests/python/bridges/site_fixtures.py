@@ -33,7 +33,7 @@ def near(shared: Site) -> Iterator[Site]:
     yield shared
     print("".join(shared.output[lines:]))
     for bridge in shared.api("GET", "bridges"):
-        shared.ask("DELETE", f"parameters/shovel/%2F/{bridge['name']}")
+        shared.ask("DELETE", f"parameters/shovel/%2F/{bridge['name']}?permanent=true")
     assert "panicked" not in shared.log()
 
 

@@ -81,6 +81,32 @@ def test_a_bridge_deletes_itself(
     until(lambda: far.count(name) == 20 - moved)
 
 
+def test_a_deleted_bridge_leaves_its_backlog_at_another_broker(near: Site, far: Site, name: str) -> None:
+    def own_queues() -> list[str]:
+        return [queue["name"] for queue in far.api("GET", "queues") if name in queue["name"]]
+
+    def is_bound() -> bool:
+        return any(binding["routing_key"] == name for binding in far.api("GET", "bindings"))
+
+    keys = {"src_uri": far.uri(), "src_exchange": "amq.topic", "src_exchange_key": name, "dest_queue": name}
+    near.bridge(name, **keys)
+    near.wait_open(name)
+    near.act(name, "pause")
+    near.wait(name, "paused")
+    (queue,) = own_queues()
+    until(lambda: far.api("GET", f"queues/%2F/{queue}")["consumers"] == 0)
+    far.fill(queue, numbers(5))
+    near.api("DELETE", f"parameters/shovel/%2F/{name}")
+    until(lambda: not is_bound())
+    assert far.count(queue) == 5
+
+    near.bridge(name, **keys)
+    assert near.bodies(name, 5) == numbers(5)
+    until(lambda: far.api("GET", f"queues/%2F/{queue}")["messages"] == 0)
+    near.api("DELETE", f"parameters/shovel/%2F/{name}")
+    until(lambda: not own_queues())
+
+
 def test_a_bridge_has_its_owners_permissions(near: Site, far: Site, name: str) -> None:
     add_user(near, name, "policymaker", rf"^({name}|amq\.default)")
     near.api("PUT", f"vhosts/{name}")

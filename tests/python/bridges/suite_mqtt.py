@@ -41,6 +41,22 @@ def test_there_and_back_while_the_subscriber_is_away(
     )
 
 
+def test_deleting_a_stopped_bridge_with_its_session_needs_permanent(near: Site, far: Client, name: str) -> None:
+    near.bridge(name, src_protocol="mqtt", src_uri=far.uri("mqtt"), src_topics=f"{name}/#", dest_queue=name)
+    near.wait_open(name)
+    near.act(name, "pause")
+    near.wait(name, "paused")
+    for method, path in [
+        ("DELETE", f"parameters/shovel/%2F/{name}"),
+        ("DELETE", f"shovels/vhost/%2F/{name}?permanent=false"),
+        ("POST", f"bridges/%2F/{name}/delete"),
+    ]:
+        status, answer = near.ask(method, path)
+        assert status == 412 and "may have a backlog" in answer["reason"]
+    near.api("DELETE", f"parameters/shovel/%2F/{name}?permanent=true")
+    assert near.ask("GET", f"parameters/shovel/%2F/{name}")[0] == 404
+
+
 def test_both_directions_do_not_loop(near: Site, far: Client, name: str) -> None:
     uri = far.uri("mqtt")
     near.bind(name, "amq.topic", f"{name}.#")

@@ -160,6 +160,17 @@ impl Bridges {
         plan.map_or(Ok(()), |plan| self.check_owner(user, &plan.owner))
     }
 
+    /// Whether deleting a bridge ends an MQTT session or a durable subscription at another broker.
+    /// Unlike a queue, those cannot be deleted only if they are empty.
+    pub fn ends_remote_subscription(&self, (vhost, name): (&str, &str)) -> bool {
+        let Some(plan) = self.shared.plan(&Key::new(vhost, name)) else { return false };
+        let definition = self.shared.config.read(vhost, name, &plan.value);
+        !plan.is_move()
+            && !matches!(plan.owner, Owner::File | Owner::Nobody)
+            && !self.shared.is_paused_by_restore(&plan)
+            && definition.is_ok_and(|it| it.input.subscribes() && it.input.binding().is_none())
+    }
+
     /// Refuses a user who is trusted less than the owner, whose credentials the bridge uses.
     fn check_owner(&self, user: &dyn User, owner: &Owner) -> Result<(), CommandError> {
         let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));

@@ -41,6 +41,7 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bits of `queue.bind` and of `queue.delete`.
 const NO_WAIT: u8 = 1;
 const IF_UNUSED: u8 = 1;
+const IF_EMPTY: u8 = 2;
 
 struct AmqpSource {
     connection: Connection,
@@ -151,7 +152,8 @@ pub(crate) async fn open(
     }))
 }
 
-/// Deletes or unbinds the bridge's own queue, if it has one.
+/// Deletes or unbinds the bridge's own queue, if it has one. The trash cannot keep another broker's
+/// messages, so a queue with a backlog is only unbound, and a restored bridge continues with it.
 pub(crate) async fn retire(
     cx: &Context,
     uris: &[Uri],
@@ -163,11 +165,27 @@ pub(crate) async fn retire(
     };
     let (mut connection, none) = (Connection::open(cx, uris).await?, Table::default());
     if deletes {
-        connection.delete_queue(&queue.name, IF_UNUSED).await?;
-    } else {
-        let unbind = [TICKET, Name(&queue.name), Name(&exchange), Name(&key), Fields(&none)];
-        connection.call(method::UNBIND, &unbind).await?;
+        // A move has checked its backlog before it is deleted.
+        let bits = if cx.definition.migration.is_some() { IF_UNUSED } else { IF_UNUSED | IF_EMPTY };
+        let Err(failure) = connection.delete_queue(&queue.name, bits).await else {
+            return connection.close().await;
+        };
+        // The refusal has closed the channel.
+        connection = Connection::open(cx, uris).await?;
+        let (messages, consumers) = connection.look_up_queue(&queue.name).await?;
+        if consumers > 0 {
+            return Err(failure);
+        }
+        tracing::warn!(
+            queue = %queue.name,
+            messages,
+            reason = %failure.text,
+            "the bridge's queue stays at its source, with its messages; create the bridge again to \
+             forward them, or delete the queue there"
+        );
     }
+    let unbind = [TICKET, Name(&queue.name), Name(&exchange), Name(&key), Fields(&none)];
+    connection.call(method::UNBIND, &unbind).await?;
     connection.close().await
 }
 

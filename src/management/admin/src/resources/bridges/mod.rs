@@ -42,6 +42,7 @@ use crate::api::routes::{Route, table};
 use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, stats};
+use crate::resources::trash::{Permanence, needs_permanent};
 use crate::resources::vhosts;
 
 pub(super) const ROUTES: &[Route] = table! {
@@ -97,6 +98,9 @@ pub trait Bridges: crate::BridgeSource {
 
     /// Fails if the bridge's owner is more privileged than `user`.
     fn check_change(&self, user: &dyn User, bridge: (&str, &str)) -> Result<(), CommandError>;
+
+    /// Whether deleting the bridge ends an MQTT session or a durable subscription at another broker.
+    fn ends_remote_subscription(&self, bridge: (&str, &str)) -> bool;
 
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
     fn act<'a>(
@@ -347,11 +351,38 @@ pub(crate) async fn act(
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
 
+/// Deletes a bridge. The trash cannot keep the backlog of its subscription at another broker.
+pub(crate) async fn remove(
+    api: &Api,
+    caller: &Caller,
+    bridge: (&str, &str),
+    permanence: Permanence,
+) -> Result<StatusCode, ApiError> {
+    use BridgeState::{Drained, Idle, Running};
+    caller.must_manage(api, bridge.0).await?;
+    let bridges = api.bridges()?;
+    bridges.check_change(&*caller.user, bridge)?;
+    if !permanence.is_permanent() && bridges.ends_remote_subscription(bridge) {
+        let found = bridges.list(Some(bridge.0), Some(bridge.1)).await;
+        if found.iter().any(|it| !matches!(it.state, Running | Idle | Drained)) {
+            return Err(needs_permanent(
+                "the bridge is not forwarding, so its subscription at the other broker may have a \
+                 backlog, which `isthmus bridges drain` forwards",
+            ));
+        }
+    }
+    act(api, caller, bridge, BridgeAction::Named("delete")).await
+}
+
 async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name, action)): Path<(String, String, String)>,
+    permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
+    if action == "delete" {
+        return remove(&api, &caller, (&vhost, &name), permanence).await;
+    }
     act(&api, &caller, (&vhost, &name), BridgeAction::Named(&action)).await
 }
 
@@ -367,8 +398,9 @@ async fn delete(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
+    permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
-    act(&api, &caller, (&vhost, &name), BridgeAction::Named("delete")).await
+    remove(&api, &caller, (&vhost, &name), permanence).await
 }
 
 async fn test(

@@ -19,6 +19,7 @@ use crate::api::caller::{Caller, Tag};
 use crate::api::{Api, ApiError, ApiState};
 use crate::resources::bridges::{self, BridgeAction};
 use crate::resources::federation::upstreams;
+use crate::resources::trash::Permanence;
 
 /// Components whose parameters are settings of their own here, and where these are set.
 const SET_ELSEWHERE: [(&str, &str); 4] = [
@@ -132,11 +133,11 @@ pub(super) async fn delete(
     State(api): ApiState,
     caller: Caller,
     Path(path): Path<(String, String, String)>,
+    permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
     if path.0 == BRIDGE_COMPONENT {
-        return bridges::act(&api, &caller, (&path.1, &path.2), BridgeAction::Named("delete"))
-            .await;
+        return bridges::remove(&api, &caller, (&path.1, &path.2), permanence).await;
     }
     if is_federation(&path.0) {
         return upstreams::delete(&api, &caller, key).await;

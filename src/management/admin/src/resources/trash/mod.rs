@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use self::record::Item;
 pub(crate) use self::routes::Rule;
-pub(crate) use self::rule::{Permanence, enforce};
+pub(crate) use self::rule::{Permanence, enforce, needs_permanent};
 use crate::api::body::NoBody;
 use crate::api::caller::Caller;
 use crate::api::routes::{Route, table};

@@ -49,7 +49,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Permanence {
     }
 }
 
-pub(super) fn needs_permanent(why: &str) -> ApiError {
+pub(crate) fn needs_permanent(why: &str) -> ApiError {
     ApiError::Precondition(format!(
         "nothing was deleted, because it could not be restored: {why}; to delete it anyway, add \
          permanent=true, or --permanent to the command"

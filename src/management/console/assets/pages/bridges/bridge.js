@@ -13,6 +13,7 @@ import { card, emptyState, grid, notice, properties, slot, stack, stats } from '
 import { chart } from '../../ui/chart.js'
 import { codeBlock } from '../../ui/copy.js'
 import { ask, inform } from '../../ui/dialog.js'
+import { checkbox } from '../../ui/form.js'
 import { table } from '../../ui/table.js'
 import { tabs } from '../../ui/tabs.js'
 import { announce } from '../../ui/toast.js'
@@ -116,14 +117,17 @@ function controls(vhost, name, own, parameter) {
     return result.run(() => change('POST', `${own}/test`))
   }, { tag, icon: 'test', needs })
   const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit', needs })
+  let mayHaveBacklog = false
   const remove = button('Delete', async () => {
     const trash = await trashChoiceOf('bridge', { vhost, name })
+    const abandon = checkbox('Delete its backlog at the other broker',
+      { hint: 'Required if it subscribes to topics there. Parked messages are erased too.' })
     ask({
       title: `Delete bridge ${name}?`, action: 'Delete bridge', isDangerous: true,
       content: [el('p', {}, 'A source queue or stream keeps its messages, but the bridge’s offset in a stream is deleted. ',
-        'If the source is an exchange or MQTT topics, the messages that are waiting for this bridge are deleted. ',
-        'Drain it first to forward them.'), ...trash.content],
-      requests: () => [{ method: 'DELETE', path: parameter + trash.query() }],
+        'An MQTT session or durable subscription at another broker is deleted with its messages. ',
+        'Drain the bridge first to forward them.'), ...trash.content, mayHaveBacklog && abandon.node],
+      requests: () => [{ method: 'DELETE', path: parameter + (abandon.value() ? '?permanent=true' : trash.query()) }],
       done: 'Bridge deleted.', then: () => { location.hash = link('bridges') },
     })
   }, { tag, kind: 'danger', icon: 'trash', needs })
@@ -137,6 +141,8 @@ function controls(vhost, name, own, parameter) {
     pause.hidden = restart.hidden = ['paused', 'drained'].includes(now.state)
     resume.hidden = !pause.hidden && now.state !== 'draining'
     edit.hidden = remove.hidden = now.type === 'static'
+    mayHaveBacklog = ['mqtt', 'amqp10', 'openwire'].includes(now.src_protocol ?? '') &&
+      !['running', 'idle', 'drained'].includes(now.state)
   }
   return { node, update }
 }
