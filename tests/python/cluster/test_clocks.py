@@ -9,6 +9,7 @@ from pathlib import Path
 import pika
 import pytest
 
+import wire
 from broker import Broker, binary
 from cluster import STABLE_LEADER, words
 from distant import fails, replica_of, succeeds, wait_caught_up
@@ -165,6 +166,20 @@ def test_catching_up_does_not_age_new_messages(tmp_path: Path) -> None:
         cluster.leader().kill()
         assert peek(cluster.leader(), "orders") == [b"new"]
         assert log_days_ahead(cluster.leader()) == 0
+
+
+def test_a_start_far_in_the_future_parks_the_messages_of_an_sqs_queue(tmp_path: Path) -> None:
+    broker = Broker(tmp_path / "data")
+    shim = Shim(broker)
+    shim.set_clock(0)
+    with broker:
+        sqs = wire.connect(f"http://127.0.0.1:{broker.ports['aws']}")
+        sqs.send_message(QueueUrl=sqs.create_queue(QueueName="orders")["QueueUrl"], MessageBody="kept")
+        broker.stop()
+        shim.set_clock(400 * DAY_S)
+        broker.start()
+        path = "queues/%2F/amq.parked.orders"
+        eventually(lambda: (it := ask(broker, "GET", path)).status == 200 and it.json["messages"] == 1, WITHIN_S)
 
 
 def test_a_single_broker_returns_to_the_right_time(tmp_path: Path) -> None:

@@ -75,7 +75,7 @@ pub enum StreamsCommand {
         #[arg(long, value_name = "KEY")]
         untag: Vec<String>,
     },
-    /// Delete a delivery stream; its undelivered direct puts and its error queue are lost
+    /// Delete a delivery stream; its undelivered direct puts and its error queue go to the trash
     Delete {
         /// The delivery stream name
         name: String,

@@ -330,7 +330,8 @@ impl Confirmation {
         }
         complain(
             &"warning: this removes the last administrator. No local user will be able to manage \
-              users and permissions, and recovery needs a restart of every node.",
+              users and permissions, and only the local credential on a node's machine can create \
+              another.",
         );
         // Scripts delete `guest` where the administrators come from LDAP or another backend.
         if self.yes || !io::stdin().is_terminal() || agrees("Continue?") {

@@ -149,7 +149,7 @@ function consequences({ effects, conversions = [], differences, left_out: leftOu
     .map(({ object, detail }) => el('li', {}, el('b', {}, object), `: ${detail}`))
   return [
     effectsNotice(effects),
-    removesLast && notice('danger', 'This removes the last administrator. Recovery needs a restart of every node.'),
+    removesLast && notice('danger', 'This removes the last administrator. Only the CLI on a node can create another.'),
     lockedOut.length > 0 && notice('danger', `This removes the password of ${lockedOut.slice(0, LISTED_MAX).join(', ')}`,
       lockedOut.length > LISTED_MAX ? ` and ${count(lockedOut.length - LISTED_MAX)} more.` : '.'),
     differences.length === 0 && notice('ok', 'The broker matches the file.'),

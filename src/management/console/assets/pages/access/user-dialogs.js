@@ -106,7 +106,7 @@ async function lastAdministratorWarning(name, condition) {
   const users = await get('users')
   if (users.some((user) => user.name !== name && isAdministrator(user) && user.password_hash)) return null
   return notice('warning', `${name} is the last administrator. ${condition}, no local user can manage users and ` +
-    'permissions, and recovery needs a restart of every node. Create another administrator first.')
+    'permissions, and recovery needs the CLI on a node. Create another administrator first.')
 }
 
 /** @param {Api.User} user */
