@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isthmus_cluster::member::{ClusterStatus, Member, MemberId, PeerStatus, Role};
-use isthmus_cluster::peer::{Fitness, Problem};
+use isthmus_cluster::peer::{Condition, Fitness, Problem};
 
 /// How many entries the next leader may lack: those that are in flight under load.
 const LAG_MAX: u64 = 64;
@@ -44,9 +44,12 @@ pub(super) fn fitness(member: &Member, id: MemberId) -> Fitness {
 
 /// Whether a leader can still commit the entries of a handover. A full disk has its reserve for that.
 pub(super) fn can_hand_over(member: &Member) -> bool {
-    let mut own = member.health().own();
+    can_commit(member.health().own(), member.lease().holds())
+}
+
+fn can_commit(mut own: Condition, has_lease: bool) -> bool {
     // Its condition can be from before its peers connected. A lease proves that it has a majority.
-    own.progress.is_isolated &= !member.lease().holds();
+    own.progress.is_isolated &= !has_lease;
     own.fitness() >= Fitness::Degraded || own.problems().next() == Some(Problem::FullDisk)
 }
 
@@ -109,4 +112,19 @@ pub(super) fn best<'a>(
 pub(super) fn objection(member: &Member, id: MemberId, is_stopping: bool) -> Option<Problem> {
     let own = if is_stopping { Fitness::Failed } else { fitness(member, member.id()) };
     member.condition_of(id).filter(|condition| condition.fitness() <= own)?.problems().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_overrules_only_an_outdated_isolation() {
+        let mut own = Condition::default();
+        own.progress.is_isolated = true;
+        assert!(can_commit(own.clone(), true));
+        assert!(!can_commit(own.clone(), false));
+        own.progress.has_hanging_disk = true;
+        assert!(!can_commit(own, true));
+    }
 }
