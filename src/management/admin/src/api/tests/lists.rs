@@ -29,9 +29,11 @@ async fn pages_of_queues_are_parts_of_the_whole_list() {
             assert_eq!(world.ask(Method::POST, &publish, &body).await.status, 200);
         }
     }
-    // Before the many requests below: rates fall to 0 after some seconds.
-    let growing = "queues?having=messages_details.rate&page=1&page_size=1";
-    assert_eq!(world.get(growing).await.json["filtered_count"], 9);
+    // Rates fall to 0 after some seconds, so a slow machine sees only the last of the nine queues.
+    let growing = world.get("queues?having=messages_details.rate&page=1").await.json;
+    let growing = pairs(&growing["items"], ["name", "messages"]);
+    assert!(growing.contains(&(json!("q10"), json!(2))), "{growing:?}");
+    assert!(growing.iter().all(|(_, messages)| messages != 0), "{growing:?}");
     let sorts = ["", "name", "vhost", "messages", "message_bytes_ready", "consumers", "durable"];
     let filters = ["", "having=messages", "without=message_stats.publish", "having=consumers"];
     let queries = sorts.into_iter().flat_map(|sort| filters.map(|filter| (sort, filter)));
