@@ -128,3 +128,31 @@ def test_release_0_5_runs_a_converted_definition_without_discarding_state(tmp_pa
 
         upgrade(broker)
         assert send_times(client, "counting", 3, 1001) == [3]
+
+
+def test_open_sums_continue_and_an_overflow_is_rejected_from_then_on(tmp_path):
+    window = "(TABLE i, DESCRIPTOR(ts), INTERVAL '1' SECOND) GROUP BY window_start, window_end"
+    sums = "SUM(v * 1000) + SUM(l + 1) + SUM(l + 2) + SUM(DISTINCT l) + AVG(-l) + MAX(v / 2e0)"
+    inserts = {
+        "tumble": f"SELECT {sums} FROM TUMBLE{window}",
+        "session": f"SELECT {sums} FROM SESSION{window}",
+        "over": "SELECT SUM(l * 2) OVER (ORDER BY ts) FROM i WHERE v * 1000 > 0",
+    }
+    columns = "v INT, l AS CAST(v AS BIGINT), ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+    with old_broker(tmp_path) as broker:
+        client = Client(broker)
+        for name, select in inserts.items():
+            source, target = (stream(client.create_stream(it)) for it in (f"{name}.in", name))
+            sql = tables(source, columns, target, "n DOUBLE") + f"INSERT INTO o {select}"
+            client.create(name, sql, semantics="flink")
+            for row in (1, 2), (2, 4):
+                send_values(client, name, row)
+                client.wait_caught_up(name)
+        upgrade(broker)
+        client = Client(broker)
+        for name in inserts:
+            send_values(client, name, (3, 3_000_000), (4, 6), (5_000, 1))
+            assert client.wait_caught_up(name)["counts"]["failed"] == 1
+        total = 12_000 + 15 + 18 + 12 - 4 + 3
+        results = {name: [row["n"] for row in client.read(name)] for name in inserts}
+        assert results == {"tumble": [total], "session": [total], "over": [4, 12, 24]}

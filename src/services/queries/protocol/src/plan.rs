@@ -13,7 +13,8 @@ pub struct Plan {
     pub is_stateful: bool,
     /// The same for SQL that differs only in comments and layout.
     pub fingerprint: Option<String>,
-    /// The same also for other rows in `VALUES`, if the state has the same types.
+    /// The same also for other rows in `VALUES`, if the state has the same types, and for
+    /// another `'over.state-ttl'`.
     pub state_fingerprint: Option<String>,
 }
 

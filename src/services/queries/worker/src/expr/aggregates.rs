@@ -12,7 +12,7 @@ use datafusion_functions_aggregate::sum::sum_udaf;
 
 use super::extremes::Extreme;
 use super::types::{canonical, digits};
-use super::{Mode, Typed, arithmetic, arrays, decimal, misuse, unsupported};
+use super::{Typed, arithmetic, arrays, decimal, misuse, unsupported};
 
 pub const NAMES: &str = "sum avg min max first_value last_value stddev stddev_pop stddev_samp \
     variance var_pop var_samp string_agg";
@@ -74,7 +74,7 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
         "min" | "max" | "string_agg" => Ok(call),
         _ if !kind.is_numeric() => misuse(&name, &arguments[1..]),
         "sum" if kind.is_decimal() => sum(&call, value),
-        "sum" => sum(&call, value)?.cast(&kind, Mode::Checked),
+        "sum" => sum(&call, value)?.to(&kind),
         "avg" if !kind.is_floating() => {
             let count = replace(&call, Some(count_udaf()), value.clone());
             let count = Typed { kind: DataType::Int64, ..count };
@@ -84,7 +84,7 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
         _ if kind.is_decimal() => {
             plan_err!("a variance or standard deviation does not take DECIMAL: CAST it to DOUBLE")
         }
-        _ => replace(&call, None, value.double()?).cast(&kind, Mode::Checked),
+        _ => replace(&call, None, value.double()?).to(&kind),
     }
 }
 

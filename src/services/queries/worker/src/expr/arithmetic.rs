@@ -8,7 +8,7 @@ use datafusion_expr::binary_expr;
 use super::decimal::{self, Decimal};
 use super::kernel::map;
 use super::types::{canonical, common, digits, is_time};
-use super::{Typed, misuse};
+use super::{Typed, misuse, overflow};
 
 pub fn apply(left: &Typed, operator: Operator, right: &Typed) -> Result<Typed> {
     let both = [left.clone(), right.clone()];
@@ -50,7 +50,7 @@ fn of_decimals(left: &Typed, operator: Operator, right: &Typed) -> Result<Typed>
         _ => ((p1 - s1).max(p2 - s2) + 1, s1.max(s2)),
     };
     let kind = decimal::kind(whole + scale, scale);
-    let size = digits(&kind);
+    let (size, result_kind) = (digits(&kind), kind.clone());
     let compute = move |a: Decimal, b: Decimal| {
         let (unscaled, scale) = match operator {
             Multiply => (a.unscaled.wrapping_mul(b.unscaled), scale),
@@ -68,7 +68,12 @@ fn of_decimals(left: &Typed, operator: Operator, right: &Typed) -> Result<Typed>
     let result = map(&operator.to_string(), &[a, b], &kind, move |row| match operator {
         Divide | Modulo if row.unscaled(1) == 0 => exec_err!("division by zero"),
         Multiply if whole + scale <= 38 => Ok(Some(row.unscaled(0).wrapping_mul(row.unscaled(1)))),
-        _ => Ok(compute(Decimal::new(row.unscaled(0), s1), Decimal::new(row.unscaled(1), s2))),
+        _ => {
+            let (a, b) = (Decimal::new(row.unscaled(0), s1), Decimal::new(row.unscaled(1), s2));
+            let unfit =
+                || overflow::error(format!("{} {operator} {}", a.text(), b.text()), &result_kind);
+            compute(a, b).map(Some).ok_or_else(unfit)
+        }
     })?;
     let has_divisors_type = operator == Modulo && scale == 0 && !right.kind.is_null();
     if has_divisors_type { result.to(&canonical(&right.kind)) } else { Ok(result) }

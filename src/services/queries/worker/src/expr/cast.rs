@@ -14,11 +14,11 @@ use datafusion_common::tree_node::TreeNode;
 use datafusion_common::{Result, ScalarValue, exec_err, plan_datafusion_err, plan_err};
 use datafusion_expr::{Expr, col};
 
-use super::decimal::{self, Decimal, Rounding};
+use super::decimal::{Decimal, Rounding};
 use super::kernel::{Output, checked_cast, kernel, map, map_text};
 use super::time::{DAY_MS, datetime, since_1970};
 use super::types::{canonical, digits, is_time};
-use super::{Typed, misuse, time_text};
+use super::{Typed, misuse, overflow, time_text};
 use crate::ops::batch;
 use crate::output::type_name;
 use crate::plan::context::lower;
@@ -27,12 +27,26 @@ pub const NAMES: &str = "$cast $try_cast $number";
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Mode {
-    /// An integer that overflows wraps around, and a decimal becomes NULL.
+    /// An overflow or unreadable text is an error.
     Cast,
-    /// Also, unreadable text becomes NULL.
+    /// It becomes NULL.
     Try,
-    /// An overflow is an error.
-    Checked,
+}
+
+/// The numeric type that a value is cast to.
+struct Target {
+    kind: DataType,
+    mode: Mode,
+}
+
+impl Target {
+    /// `fitted` is `None` if the value overflows.
+    fn take<T>(&self, fitted: Option<T>, text: impl FnOnce() -> String) -> Result<Option<T>> {
+        match fitted {
+            None if self.mode == Mode::Cast => Err(overflow::error(text(), &self.kind)),
+            fitted => Ok(fitted),
+        }
+    }
 }
 
 pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
@@ -53,7 +67,7 @@ fn number(text: &str) -> Option<ScalarValue> {
         return Some(i32::try_from(integer).map_or(integer.into(), ScalarValue::from));
     }
     if text.contains(['e', 'E']) {
-        return text.parse::<f64>().ok().map(ScalarValue::from);
+        return text.parse::<f64>().ok().filter(|it| it.is_finite()).map(ScalarValue::from);
     }
     let precision = text.bytes().filter(u8::is_ascii_digit).count();
     let value = Decimal::parse(text).filter(|_| precision <= 38)?;
@@ -94,7 +108,6 @@ impl Typed {
         let verb = match mode {
             Mode::Cast => "cast",
             Mode::Try => "try_cast",
-            Mode::Checked => "checked_cast",
         };
         let name = &format!("{verb} to {}", type_name(to));
         let (from, value) = (&self.kind, std::slice::from_ref(self));
@@ -141,7 +154,7 @@ impl Typed {
             (_, Boolean) if from.is_numeric() => {
                 map(name, &[self.double()?], to, |row| Ok(Some(row.double(0) != 0.0)))
             }
-            _ if (from.is_integer() || from.is_floating()) && to.is_floating() => by_arrow(to),
+            _ if (from.is_integer() || *from == Float32) && to.is_floating() => by_arrow(to),
             _ if from.is_integer() && to.is_integer() && digits(from) < digits(to) => by_arrow(to),
             _ if from.is_numeric() && to.is_numeric() => self.cast_number(name, to, mode),
             (_, Timestamp(..)) if from.is_numeric() => refuse(": use TO_TIMESTAMP_LTZ(millis, 3)"),
@@ -152,50 +165,45 @@ impl Typed {
 
     fn cast_number(&self, name: &str, to: &DataType, mode: Mode) -> Result<Typed> {
         let ((_, scale), size) = (digits(&self.kind), digits(to));
-        let fit = move |value: Decimal| match value.fit(size) {
-            None if mode == Mode::Checked => overflow(value, &decimal::kind(size.0, size.1)),
-            fitted => Ok(fitted),
-        };
-        let (kind, bits) = (to.clone(), 8 * to.primitive_width().unwrap_or(8));
-        let wrap = move |value: i128| match value << (128 - bits) >> (128 - bits) {
-            wrapped if wrapped == value || mode != Mode::Checked => Ok(Some(wrapped as i64)),
-            _ => overflow(Decimal::new(value, 0), &kind),
-        };
+        let (target, bits) =
+            (Target { kind: to.clone(), mode }, 8 * to.primitive_width().unwrap_or(8));
+        let integer =
+            move |value: i128| matches!(value >> (bits - 1), 0 | -1).then_some(value as i64);
         let value = std::slice::from_ref(self);
         match (&self.kind, to) {
-            (Decimal128(..), Decimal128(..)) => {
-                map(name, value, to, move |row| fit(Decimal::new(row.unscaled(0), scale)))
-            }
+            (Decimal128(..), Decimal128(..)) => map(name, value, to, move |row| {
+                let value = Decimal::new(row.unscaled(0), scale);
+                target.take(value.fit(size), || value.text())
+            }),
             (Decimal128(..), Float32 | Float64) => map(name, value, to, move |row| {
                 Ok(Some(Decimal::new(row.unscaled(0), scale).double()))
             }),
             (Decimal128(..), _) => map(name, value, to, move |row| {
-                wrap(
-                    Decimal::new(row.unscaled(0), scale)
-                        .round(0, Rounding::Down)
-                        .unscaled
-                        .as_i128(),
-                )
+                let value = Decimal::new(row.unscaled(0), scale);
+                let whole = value.round(0, Rounding::Down).unscaled.as_i128();
+                target.take(integer(whole), || value.text())
             }),
-            (Float32 | Float64, Decimal128(..)) => {
-                map(name, &[self.double()?], to, move |row| fit(Decimal::of_double(row.double(0))?))
-            }
-            (Float32 | Float64, _) if mode == Mode::Checked => {
-                map(name, &[self.double()?], to, move |row| match row.double(0) {
-                    value if value.is_finite() => wrap(value as i128),
-                    value => exec_err!("{} is not an integer", float_text(value)),
-                })
-            }
-            (Float32 | Float64, Int64) => {
-                map(name, &[self.double()?], to, |row| Ok(Some(row.double(0) as i64)))
-            }
-            (Float32 | Float64, _) => {
-                map(name, &[self.double()?], to, move |row| wrap((row.double(0) as i32).into()))
-            }
-            (_, Decimal128(..)) => {
-                map(name, &[self.integer()?], to, move |row| fit(Decimal::new(row.integer(0), 0)))
-            }
-            _ => map(name, &[self.integer()?], to, move |row| wrap(row.integer(0).into())),
+            (Float64, Float32) => map(name, value, to, move |row| {
+                let value = row.double(0);
+                let fits = !overflow::has_overflowed((value as f32).into(), &[value]);
+                target.take(fits.then_some(value), || float_text(value))
+            }),
+            (Float32 | Float64, Decimal128(..)) => map(name, &[self.double()?], to, move |row| {
+                let fitted = Decimal::of_double(row.double(0)).ok().and_then(|it| it.fit(size));
+                target.take(fitted, || float_text(row.double(0)))
+            }),
+            (Float32 | Float64, _) => map(name, &[self.double()?], to, move |row| {
+                let value = row.double(0);
+                target
+                    .take(integer(value as i128).filter(|_| !value.is_nan()), || float_text(value))
+            }),
+            (_, Decimal128(..)) => map(name, &[self.integer()?], to, move |row| {
+                let value = Decimal::new(row.integer(0), 0);
+                target.take(value.fit(size), || value.text())
+            }),
+            _ => map(name, &[self.integer()?], to, move |row| {
+                target.take(integer(row.integer(0).into()), || row.integer(0).to_string())
+            }),
         }
     }
 
@@ -215,11 +223,14 @@ impl Typed {
             }),
             Date32 => self.parse_with(name, to, mode, |text| Ok(time_text::date(text))),
             Timestamp(..) => self.parse_with(name, to, mode, time_text::timestamp),
-            Float32 | Float64 => self.parse_with(name, to, mode, |text| {
+            Float32 | Float64 => self.parse_with(name, to, mode, move |text| {
                 let word = number(text).trim_start_matches(['-', '+']);
                 let is_java =
                     !word.starts_with(char::is_alphabetic) || matches!(word, "NaN" | "Infinity");
-                Ok(number(text).parse::<f64>().ok().filter(|_| is_java))
+                let is_infinite =
+                    |it: f64| it.is_infinite() || (bits == 32 && (it as f32).is_infinite());
+                let fits = |it: &f64| word == "Infinity" || !is_infinite(*it);
+                Ok(number(text).parse::<f64>().ok().filter(|it| is_java && fits(it)))
             }),
             Decimal128(..) => self.parse_with(name, to, mode, move |text| {
                 if number(text).is_empty() && !text.trim_ascii().is_empty() {
@@ -285,12 +296,4 @@ impl Typed {
             Ok(Arc::new(ListArray::try_new(Arc::clone(&fields[0]), offsets, items, nulls)?))
         })
     }
-}
-
-pub fn overflow<T>(value: Decimal, kind: &DataType) -> Result<T> {
-    exec_err!(
-        "{} does not fit into {}: use a wider type for the column, or CAST the argument to one",
-        value.text(),
-        type_name(kind)
-    )
 }

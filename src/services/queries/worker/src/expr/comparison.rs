@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use arrow::datatypes::DataType;
-use datafusion_common::{Result, plan_err};
+use datafusion_common::{Result, exec_err, plan_err};
 use datafusion_expr::Operator::{self, Eq, Gt, GtEq, IsNotDistinctFrom, Lt, LtEq, NotEq};
 use datafusion_expr::{Expr, binary_expr, lit};
 
@@ -64,6 +64,11 @@ fn bits(value: &Typed) -> Result<Expr> {
 }
 
 pub fn apply(left: &Typed, operator: Operator, right: &Typed) -> Result<Typed> {
+    match operator.swap().filter(|_| !matches!(operator, Eq | NotEq)) {
+        Some(_) if needs_digits(left, right) => return of_text(left, operator, right),
+        Some(swapped) if needs_digits(right, left) => return of_text(right, swapped, left),
+        _ => {}
+    }
     let (a, b) = (read_as(left, operator, &right.kind)?, read_as(right, operator, &left.kind)?);
     let native = |a: Typed, b: Typed| Ok(Typed::condition(binary_expr(a.expr, operator, b.expr)));
     match common([&a, &b])? {
@@ -97,6 +102,23 @@ pub fn apply(left: &Typed, operator: Operator, right: &Typed) -> Result<Typed> {
         }
         kind => native(a.to(&kind)?, b.to(&kind)?),
     }
+}
+
+/// Whether a cast of `text` to the type of `number` could cut its fraction, as it does in Flink.
+fn needs_digits(text: &Typed, number: &Typed) -> bool {
+    let is_integer = text.constant_text().is_some_and(|it| it.parse::<i64>().is_ok());
+    text.kind.is_string() && !is_integer && (number.kind.is_integer() || number.kind.is_decimal())
+}
+
+/// Orders text by the exact number that it holds.
+fn of_text(text: &Typed, operator: Operator, number: &Typed) -> Result<Typed> {
+    let (number, _, scale) = number.decimal()?;
+    map(&format!("text {operator}"), &[text.text()?, number], &DataType::Boolean, move |row| {
+        let Some(value) = Decimal::of_text(row.text(0)) else {
+            return exec_err!("'{}' is compared with a number, but is not one", row.text(0));
+        };
+        Ok(Some(holds(operator, Some(value.compare(Decimal::new(row.unscaled(1), scale))))))
+    })
 }
 
 /// Text is read as the type that it is compared with.

@@ -36,6 +36,12 @@ fn power(exponent: i32) -> Option<i256> {
     POWERS.get(exponent as usize).copied()
 }
 
+/// The integer that `text` is exactly, such as `200.0` or `2e2`.
+pub fn whole_number(text: &str) -> Option<i128> {
+    let number = Decimal::of_text(text)?;
+    number.at(0).filter(|_| !number.has_places_beyond(0))?.to_i128()
+}
+
 impl Decimal {
     pub fn new(unscaled: impl Into<i128>, scale: i32) -> Decimal {
         Decimal { unscaled: i256::from_i128(unscaled.into()), scale }
@@ -52,6 +58,17 @@ impl Decimal {
         let unscaled = if number.starts_with('-') { -unscaled } else { unscaled };
         let scale = fraction.len() as i32 - i32::from(exponent.parse::<i16>().ok()?);
         (!unsigned.is_empty()).then_some(Decimal { unscaled, scale })
+    }
+
+    /// Unlike a cast, this does not read a lone point as 0.
+    pub fn of_text(text: &str) -> Option<Decimal> {
+        let text = text.trim_ascii();
+        let has_digit = text.split(['e', 'E']).next()?.contains(|it: char| it.is_ascii_digit());
+        Decimal::parse(text).filter(|_| has_digit)
+    }
+
+    fn has_places_beyond(self, scale: i32) -> bool {
+        self.round(scale, Rounding::Floor).unscaled != self.round(scale, Rounding::Ceiling).unscaled
     }
 
     /// By the shortest digits that identify `value`, so that 1.005 is rounded up.
@@ -106,7 +123,12 @@ impl Decimal {
 
     pub fn compare(self, other: Decimal) -> Ordering {
         let scale = self.scale.max(other.scale);
-        self.at(scale).cmp(&other.at(scale))
+        // Only the one with fewer places is scaled up. If that overflows, it is further from 0.
+        match (self.at(scale), other.at(scale)) {
+            (Some(a), Some(b)) => a.cmp(&b),
+            (None, _) => self.unscaled.cmp(&i256::ZERO),
+            (_, None) => i256::ZERO.cmp(&other.unscaled),
+        }
     }
 
     /// As `BigDecimal.toString`.

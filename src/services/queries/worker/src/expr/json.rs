@@ -11,7 +11,7 @@ use datafusion_expr::Expr;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::decimal::Decimal;
+use super::decimal::{Decimal, whole_number};
 use super::kernel::{Row, kernel, map, map_text};
 use super::time::datetime;
 use super::types::{all_to, canonical};
@@ -43,6 +43,19 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
                 }
             }))
         }),
+        ("$json_returning", [_, _, to]) if to.kind.is_integer() => {
+            let text = call("json_value", &arguments[..2])?;
+            let whole = map("whole_number", &[text], &DataType::Int64, |row| {
+                match whole_number(row.text(0)).and_then(|it| i64::try_from(it).ok()) {
+                    None => exec_err!(
+                        "'{}' does not fit into an integer: use RETURNING DOUBLE",
+                        row.text(0)
+                    ),
+                    whole => Ok(whole),
+                }
+            });
+            whole?.to(&to.kind)
+        }
         ("$json_returning", [_, _, to]) => call("json_value", &arguments[..2])?.to(&to.kind),
         ("json_query", [_, _]) => map_text(name, &texts()?, move |row| {
             find(row)?.filter(is_nested).map(|json| Ok(normalize(json, 0)?.into())).transpose()

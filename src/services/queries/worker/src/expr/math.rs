@@ -6,11 +6,10 @@ use arrow::datatypes::DataType;
 use datafusion_common::Result;
 use datafusion_expr::Operator;
 
-use super::cast::overflow;
 use super::decimal::{self, Decimal, Rounding};
 use super::kernel::map;
 use super::types::{canonical, digits};
-use super::{Mode, Typed, arithmetic, misuse};
+use super::{Typed, arithmetic, float_text, misuse, overflow};
 
 pub const NAMES: &str = "abs sign floor ceil ceiling round truncate mod e power atan2 log sqrt exp \
     ln log2 log10 sin cos tan cot asin acos atan sinh cosh tanh degrees radians";
@@ -21,8 +20,10 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
     }
     let binary = |function: fn(f64, f64) -> f64| {
         let both = [arguments[0].double()?, arguments[1].double()?];
+        let label = name.to_uppercase();
         map(name, &both, &DataType::Float64, move |row| {
-            Ok(Some(function(row.double(0), row.double(1))))
+            let (a, b) = (row.double(0), row.double(1));
+            in_range(&label, &[a, b], function(a, b))
         })
     };
     let zero = &Typed::literal(0);
@@ -47,7 +48,9 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
         }
         ("abs", [value]) if value.kind.is_integer() => {
             let size = map(name, &[value.integer()?], &DataType::Int64, |row| {
-                Ok(Some(row.integer(0).wrapping_abs()))
+                let value = row.integer(0);
+                let unfit = || overflow::error(value.unsigned_abs(), &DataType::Int64);
+                value.checked_abs().map(Some).ok_or_else(unfit)
             });
             size?.to(&canonical(&value.kind))
         }
@@ -56,14 +59,23 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
         }
         (_, [value]) => {
             let Some(function) = unary(name) else { return misuse(name, arguments) };
+            let label = name.to_uppercase();
             let result = map(name, &[value.double()?], &DataType::Float64, move |row| {
-                Ok(Some(function(row.double(0))))
+                in_range(&label, &[row.double(0)], function(row.double(0)))
             })?;
             let keeps_type = matches!(name, "sign" | "floor" | "ceil" | "ceiling");
             if keeps_type { result.to(&canonical(&value.kind)) } else { Ok(result) }
         }
         _ => misuse(name, arguments),
     }
+}
+
+fn in_range(name: &str, arguments: &[f64], result: f64) -> Result<Option<f64>> {
+    if overflow::has_overflowed(result, arguments) {
+        let arguments = Vec::from_iter(arguments.iter().copied().map(float_text)).join(", ");
+        return Err(overflow::error(format!("{name}({arguments})"), &DataType::Float64));
+    }
+    Ok(Some(result))
 }
 
 fn unary(name: &str) -> Option<fn(f64) -> f64> {
@@ -97,7 +109,8 @@ fn round(name: &str, value: &Typed, places: &Typed, rounding: Rounding) -> Resul
     if value.kind.is_floating() {
         let rounded =
             map(name, &[value.double()?, places.integer()?], &DataType::Float64, move |row| {
-                round_double(row.double(0), limited(row.integer(1)), rounding).map(Some)
+                let rounded = round_double(row.double(0), limited(row.integer(1)), rounding)?;
+                in_range("ROUND", &[row.double(0)], rounded)
             });
         return rounded?.to(&value.kind);
     }
@@ -113,12 +126,10 @@ fn round(name: &str, value: &Typed, places: &Typed, rounding: Rounding) -> Resul
     let size = digits(&kind);
     let rounded = map(name, &[exact, places.integer()?], &kind, move |row| {
         let rounded = Decimal::new(row.unscaled(0), scale).round(limited(row.integer(1)), rounding);
-        rounded
-            .fit(size)
-            .map_or_else(|| overflow(rounded, &decimal::kind(size.0, size.1)), |it| Ok(Some(it)))
+        let unfit = || overflow::error(rounded.text(), &decimal::kind(size.0, size.1));
+        rounded.fit(size).map(Some).ok_or_else(unfit)
     })?;
-    rounded
-        .cast(&if value.kind.is_integer() { canonical(&value.kind) } else { kind }, Mode::Checked)
+    rounded.to(&if value.kind.is_integer() { canonical(&value.kind) } else { kind })
 }
 
 fn round_double(value: f64, places: i32, rounding: Rounding) -> Result<f64> {

@@ -15,8 +15,10 @@ mod extremes;
 mod json;
 mod kernel;
 mod math;
+mod overflow;
 mod patterns;
 mod rewrite;
+mod sums;
 mod text;
 mod time;
 mod time_text;
@@ -37,7 +39,12 @@ use datafusion_expr::{
 use sqlparser::ast::BinaryOperator;
 
 pub use self::aggregates::Averages;
-pub use self::cast::{Mode, float_text, has_other_precision, is_timestamp_text};
+use self::cast::Mode;
+pub use self::cast::{float_text, has_other_precision, is_timestamp_text};
+pub use self::decimal::whole_number;
+pub use self::overflow::{
+    CheckConstants, check_constants, checked, checked_aggregate, infinite_rows, names_infinity,
+};
 pub use self::rewrite::{operand, rewrite};
 pub use self::time::{TIMESTAMPS, reads_clock};
 pub use self::types::Typed;

@@ -92,12 +92,15 @@ pub fn call(name: &str, arguments: &[Typed]) -> Result<Typed> {
             });
             Ok(Some(letters.collect()))
         }),
-        ("ascii", [_]) => map(name, &texts()?, &Int32, |row| {
-            Ok(Some(row.text(0).bytes().next().map_or(0, |byte| i64::from(byte as i8))))
+        // Flink would wrap these around at one byte.
+        ("ascii", [_]) => map(name, &texts()?, &Int32, |row| match row.text(0).chars().next() {
+            Some(first) if !first.is_ascii() => exec_err!("'{first}' is not an ASCII character"),
+            first => Ok(Some(first.map_or(0, |it| it as i64))),
         }),
-        ("chr", [code]) => map_text(name, &[code.integer()?], |row| {
-            let code = row.integer(0);
-            Ok(Some((code >= 0).then_some(char::from(code as u8)).into_iter().collect()))
+        ("chr", [code]) => map_text(name, &[code.integer()?], |row| match row.integer(0) {
+            ..0 => Ok(Some("".into())),
+            code @ ..256 => Ok(Some(char::from(code as u8).to_string().into())),
+            code => exec_err!("CHR takes a code of up to 255, but found {code}"),
         }),
         ("md5", [_]) => {
             map_text(name, &texts()?, |row| Ok(Some(hex::encode(Md5::digest(row.text(0))).into())))

@@ -7,11 +7,11 @@ use arrow::datatypes::DataType::{Date32, Int32, Int64};
 use chrono::{DateTime, Datelike, Months, NaiveDateTime, Offset, TimeDelta, TimeZone, Utc};
 use datafusion_common::tree_node::TreeNode;
 use datafusion_common::{Result, exec_datafusion_err, exec_err, plan_err};
-use datafusion_expr::Expr;
+use datafusion_expr::{Expr, Operator};
 
 use super::kernel::{map, map_text};
 use super::time_text::Pattern;
-use super::{Mode, Typed, misuse};
+use super::{Mode, Typed, arithmetic, misuse};
 use crate::plan::context::TIMESTAMP;
 
 pub const NAMES: &str = "$extract year quarter month week dayofyear dayofmonth dayofweek hour \
@@ -270,14 +270,19 @@ fn of_epoch(number: &Typed, precision: Option<i64>) -> Result<Typed> {
         Some(3) => ("of_millis", 1),
         _ => return plan_err!("the precision must be 0 for seconds, or 3 for milliseconds"),
     };
-    let valid = |ms: i64| Ok(TIMESTAMPS.contains(&ms).then_some(ms));
+    let valid = |ms: i64| datetime(ms).map(|_| Some(ms));
     if number.kind.is_floating() {
         return map(name, &[number.double()?], &TIMESTAMP, move |row| match row.double(0) {
             value if value.is_nan() => exec_err!("NaN is not a time"),
             value => valid((value * factor as f64).floor() as i64),
         });
     }
-    map(name, &[number.cast(&Int64, Mode::Checked)?], &TIMESTAMP, move |row| {
+    // Flink would cut the fraction of a second.
+    if number.kind.is_decimal() && factor > 1 {
+        let ms = arithmetic::apply(number, Operator::Multiply, &Typed::literal(factor))?;
+        return of_epoch(&ms, Some(3));
+    }
+    map(name, &[number.to(&Int64)?], &TIMESTAMP, move |row| {
         valid(row.integer(0).saturating_mul(factor))
     })
 }

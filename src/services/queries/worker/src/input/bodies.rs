@@ -12,6 +12,8 @@ use isthmus_query_protocol::frame::Record;
 
 use super::json_array::OBJECTS_MAX;
 use super::json_text::Decoders;
+use crate::expr::{infinite_rows, names_infinity};
+use crate::output::type_name;
 use crate::plan::table::{Origin, Table};
 use crate::problem;
 
@@ -97,7 +99,16 @@ impl Bodies {
                 return Ok(None);
             }
         }
-        decoder.flush()
+        let rows = decoder.flush()?;
+        for column in rows.iter().flat_map(RecordBatch::columns) {
+            let is_spelled =
+                |row: &usize| records.get(*row).is_some_and(|it| names_infinity(it.body));
+            if !infinite_rows(column)?.iter().all(is_spelled) {
+                let kind = type_name(column.data_type());
+                return Err(ArrowError::CsvError(format!("a number does not fit into {kind}")));
+            }
+        }
+        Ok(rows)
     }
 
     fn raw(&self, records: &[Record<'_>]) -> Result<Vec<ArrayRef>, ArrowError> {

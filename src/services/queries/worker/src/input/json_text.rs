@@ -1,14 +1,16 @@
 //! A `STRING` column takes any JSON value: an object or array as its JSON text, as in Flink.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, StringBuilder};
+use arrow::array::{ArrayRef, StringBuilder, downcast_integer};
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
 use arrow::json::{ArrayDecoder, DecoderContext, DecoderFactory, Tape, TapeElement};
 use serde_json::Value;
 
 use super::json_boolean::JsonBoolean;
+use super::json_number::{JsonFloat, JsonInteger};
 use super::json_timestamp::JsonTimestamp;
 
 #[derive(Debug)]
@@ -23,13 +25,21 @@ impl DecoderFactory for Decoders {
         field: &FieldRef,
         is_nullable: bool,
     ) -> Result<Option<Box<dyn ArrayDecoder>>, ArrowError> {
+        macro_rules! integers {
+            ($kind:ty) => {
+                Some(Box::new(JsonInteger::<$kind>(PhantomData)))
+            };
+        }
         Ok(match field.data_type() {
             DataType::Utf8 => Some(Box::new(JsonText)),
             DataType::Boolean => Some(Box::new(JsonBoolean)),
             DataType::Timestamp(..) | DataType::Date32 => {
                 Some(Box::new(JsonTimestamp(context.make_builtin_decoder(field, is_nullable)?)))
             }
-            _ => None,
+            DataType::Float32 | DataType::Float64 => {
+                Some(Box::new(JsonFloat(context.make_builtin_decoder(field, is_nullable)?)))
+            }
+            kind => downcast_integer! { kind => (integers), _ => None },
         })
     }
 }

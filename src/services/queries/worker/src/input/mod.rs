@@ -6,6 +6,7 @@ mod clocks;
 mod decoder;
 mod json_array;
 mod json_boolean;
+mod json_number;
 mod json_text;
 mod json_timestamp;
 mod jumps;

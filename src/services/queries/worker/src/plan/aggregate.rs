@@ -14,6 +14,7 @@ use datafusion_physical_expr::aggregate::LoweredAggregateBuilder;
 use super::compile::{Compiler, Rows, SESSION_USAGE, role_of};
 use super::context::lower;
 use super::time::{Role, SessionPart, Time, column_of};
+use crate::expr::{Typed, checked, checked_aggregate};
 use crate::ops::Step;
 use crate::ops::aggregate::{Call, WindowAggregate};
 use crate::ops::session::{Part, SessionAggregate};
@@ -57,7 +58,39 @@ impl Compiler {
             (step, roles.iter().map(|role| role.held(time, 0)).collect())
         };
         roles.resize(aggregate.schema.fields().len(), Role::Plain);
-        Ok(Rows { node: self.add(step, vec![node]), roles })
+        let node = self.add(step, vec![node]);
+        Ok(Rows {
+            node: self.reject_overflows(node, &aggregate.schema, &aggregate.aggr_expr)?,
+            roles,
+        })
+    }
+
+    /// Rejects the rows of `node` in which one of `calls`, which are its last columns, has overflowed.
+    pub fn reject_overflows(
+        &mut self,
+        node: usize,
+        schema: &DFSchema,
+        calls: &[Expr],
+    ) -> Result<usize> {
+        let mut columns = Vec::from_iter(schema.columns().into_iter().map(Expr::Column));
+        let (first, mut can_overflow) = (columns.len() - calls.len(), false);
+        for (call, at) in calls.iter().zip(first..) {
+            let name = match call.clone().unalias_nested().data {
+                Expr::AggregateFunction(call) => call.func.name().to_owned(),
+                Expr::WindowFunction(call) => call.fun.name().to_owned(),
+                _ => continue,
+            };
+            let kind = schema.field(at).data_type().clone();
+            let result = Typed { expr: columns[at].clone(), kind };
+            if let Some(checked) = checked_aggregate(&name, &result)? {
+                (columns[at], can_overflow) = (checked, true);
+            }
+        }
+        if !can_overflow {
+            return Ok(node);
+        }
+        let columns = columns.iter().map(|it| lower(it, schema)).collect::<Result<_>>()?;
+        Ok(self.project(node, schema, columns))
     }
 
     /// `roles` are those of the group's columns, unless one is an expression.
@@ -109,7 +142,8 @@ pub fn call(
     columns: &mut Vec<Arc<dyn PhysicalExpr>>,
 ) -> Result<Call> {
     let (props, context) = (ExecutionProps::new(), PhysicalPlanningContext::default());
-    let lowered = LoweredAggregateBuilder::new(expr, schema, schema.as_arrow(), &props, &context);
+    let expr = checked(expr.clone(), schema)?;
+    let lowered = LoweredAggregateBuilder::new(&expr, schema, schema.as_arrow(), &props, &context);
     let lowered = lowered.build()?;
     let function = lowered.aggregate;
     if function.order_sensitivity().hard_requires() {

@@ -131,6 +131,7 @@ pub fn optimize(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = group_windows::resolve(plan)?;
     let plan = Analyzer::new().execute_and_check(plan, &ConfigOptions::default(), |_, _| {})?;
     let optimizer = Optimizer::with_rules(vec![
+        Arc::new(expr::CheckConstants),
         Arc::new(SimplifyExpressions::new()),
         Arc::new(ReplaceDistinctWithAggregate::new()),
         Arc::new(ExtractEquijoinPredicate::new()),
@@ -146,7 +147,9 @@ pub fn simplify(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     expr.get_type(schema)?;
     let context = SimplifyContext::builder().with_schema(Arc::new(schema.clone())).build();
     let simplifier = ExprSimplifier::new(context);
-    simplifier.simplify(simplifier.coerce(expr, schema)?)
+    let expr = simplifier.coerce(expr, schema)?;
+    expr::check_constants(&expr)?;
+    simplifier.simplify(expr)
 }
 
 pub fn lower(expr: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
@@ -160,7 +163,8 @@ pub fn lower(expr: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
              interval join"
         );
     }
-    create_physical_expr(expr, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default())
+    let expr = expr::checked(expr.clone(), schema)?;
+    create_physical_expr(&expr, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default())
 }
 
 #[derive(Debug)]

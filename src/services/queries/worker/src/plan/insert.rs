@@ -7,7 +7,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
 use super::table::{Origin, Table};
-use crate::expr::{Mode, Typed};
+use crate::expr::Typed;
 use crate::output::type_name;
 use crate::problem::located;
 
@@ -60,7 +60,7 @@ pub fn convert(
             continue;
         };
         let (expr, from) = (Expr::from(schema.qualified_field(at)), schema.field(at).data_type());
-        let value = Typed { expr, kind: from.clone() }.cast(kind, Mode::Checked).ok();
+        let value = Typed { expr, kind: from.clone() }.to(kind).ok();
         let Some(value) = value.filter(|_| is_assignable(from, kind)) else {
             let (from, to) = (type_name(from), type_name(kind));
             let message = format!(

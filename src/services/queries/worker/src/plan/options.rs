@@ -79,7 +79,7 @@ impl Options {
             options.idle_timeout = given.duration("scan.watermark.idle-timeout", 60)?;
             options.quiet_timeout = given.duration("scan.watermark.quiet-timeout", 0)?;
             options.ahead_max = given.duration("scan.watermark.max-ahead", 300)?;
-            options.state_ttl = given.duration("over.state-ttl", 7 * 86_400)?;
+            options.state_ttl = given.duration("over.state-ttl", 0)?;
         }
         given.refuse_rest().map(|()| options)
     }

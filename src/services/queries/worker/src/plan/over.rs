@@ -87,7 +87,8 @@ impl Compiler {
         let node = self.project(rows.node, schema, columns);
         let mut roles: Vec<_> = rows.roles.iter().map(|role| role.held(time, 0)).collect();
         roles.resize(window.schema.fields().len(), Role::Plain);
-        Ok(Rows { node: self.add(Step::hold(operator, vec![closing]), vec![node]), roles })
+        let node = self.add(Step::hold(operator, vec![closing]), vec![node]);
+        Ok(Rows { node: self.reject_overflows(node, &window.schema, &window.window_expr)?, roles })
     }
 }
 
@@ -147,7 +148,12 @@ fn lag(over: &WindowFunctionParams, schema: &DFSchema, columns: &mut Columns) ->
         return plan_err!("write LAG(value [, offset [, default]]), with a constant offset from 0");
     };
     let default = over.args.get(2).cloned().unwrap_or(lit(ScalarValue::Null));
-    let default = simplify(default.cast_to(&value.get_type(schema)?, schema)?, schema)?;
+    let (given, kind) = (default.clone(), value.get_type(schema)?);
+    let default = simplify(default.cast_to(&kind, schema)?, schema)?;
+    let may_be_cut = kind.is_integer() && given.get_type(schema)?.is_numeric();
+    if may_be_cut && simplify(given.eq(default.clone()), schema)? == lit(false) {
+        return plan_err!("the default of LAG has a fraction: CAST the value to DOUBLE");
+    }
     let column = columns.len();
     columns.extend([lower(value, schema)?, lower(&default, schema)?]);
     Ok(Function::Lag { column, offset, default: column + 1 })

@@ -1,4 +1,5 @@
-//! Recognises a script after a change of its comments, its layout or the rows of its `VALUES`.
+//! Recognises a script after a change of its comments, its layout, the rows of its `VALUES`, or how
+//! long `OVER` remembers a key.
 
 use isthmus_query_protocol::Problem;
 use sqlparser::dialect::GenericDialect;
@@ -18,7 +19,8 @@ pub fn fingerprints(sql: &str, state_types: &[String]) -> Result<(String, String
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
     while tokens.pop_if(|last| *last == Token::SemiColon).is_some() {}
     let (mut kept, mut rest) = (Vec::new(), &tokens[..]);
-    while let Some(token) = rest.split_off_first() {
+    while let [token, after @ ..] = after_state_ttl(rest) {
+        rest = after;
         kept.push(token.to_string());
         if is_keyword(token, Keyword::VALUES) {
             rest = after_rows(rest);
@@ -26,6 +28,19 @@ pub fn fingerprints(sql: &str, state_types: &[String]) -> Result<(String, String
     }
     kept.extend_from_slice(state_types);
     Ok((hash(tokens.iter().map(Token::to_string)), hash(kept.into_iter())))
+}
+
+/// Skips that option with one of its commas, so that setting it keeps the state.
+fn after_state_ttl(tokens: &[Token]) -> &[Token] {
+    match tokens {
+        [Token::Comma, Token::SingleQuotedString(key), Token::Eq, _, rest @ ..]
+        | [Token::SingleQuotedString(key), Token::Eq, _, Token::Comma, rest @ ..]
+            if key == "over.state-ttl" =>
+        {
+            rest
+        }
+        _ => tokens,
+    }
 }
 
 fn is_keyword(token: &Token, keyword: Keyword) -> bool {

@@ -6,7 +6,7 @@ use super::flink::is_clear;
 use super::{Broker, JobKind, TABLES, execute};
 
 /// The results and rejected records of a script over the table `t`, or why it is refused.
-fn run(columns: &str, sql: &str, rows: &[Value]) -> Result<Vec<String>, String> {
+pub fn run(columns: &str, sql: &str, rows: &[Value]) -> Result<Vec<String>, String> {
     let sql = format!(
         "CREATE TABLE t ({columns})
            WITH ('connector' = 'stream', 'stream' = 'a', 'scan.bounded.mode' = 'latest-offset'); {sql}"

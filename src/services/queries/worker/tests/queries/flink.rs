@@ -15,6 +15,11 @@ use super::{Broker, JobKind, execute};
 /// Where Flink has failed.
 const ERROR: &str = "\"!\"";
 
+/// Where Flink wraps around or cuts a fraction. `exactness` has the right results.
+const CORRECTED: &str = "TRY_CAST(l AS INT); TRY_CAST(d AS INT); TRY_CAST(q AS INT); num > 21; \
+    num > -0.6; num <= -0.56; -0.6 < num; num BETWEEN m AND 65; num NOT BETWEEN m AND 65; \
+    TO_TIMESTAMP_LTZ(p, 0)";
+
 #[derive(Deserialize)]
 struct Header {
     functions: Vec<String>,
@@ -161,6 +166,7 @@ fn check(header: &Header, case: &Case, wrong: &mut Vec<String>) -> Vec<&'static 
             (None, _) => "values rejected",
             (Some(_), ERROR) => "values that fail in Flink",
             (Some(ours), flinks) if is_same(&kind, ours, flinks) => "values same",
+            _ if CORRECTED.split("; ").any(|it| it == case.expression) => "values corrected",
             (Some(ours), flinks) => {
                 report(format!("row {number} is {ours}, but {flinks} in Flink"));
                 "values different"
@@ -183,8 +189,9 @@ fn expressions_give_flinks_results_or_a_clear_error() {
         ("expressions refused", 115),
         ("expressions refused by Flink", 49),
         ("expressions refused by both", 106),
-        ("values rejected", 670),
-        ("values same", 22340),
+        ("values corrected", 18),
+        ("values rejected", 886),
+        ("values same", 22106),
         ("values that fail in Flink", 67),
         ("values that fail in both", 799),
     ];

@@ -2,6 +2,7 @@
 
 mod broker;
 mod conversions;
+mod exactness;
 mod flink;
 mod legacy_state;
 mod over;
