@@ -1,7 +1,7 @@
 // Proposes a table for sample records: its format, columns and watermark.
 
 import { decode } from './infer-format.js'
-import { FIELDS_MAX, Numeral, columnsOf, fieldsOf, timestampMs, typeOf } from './infer-types.js'
+import { FIELDS_MAX, Numeral, columnsOf, fieldsOf, isNamed, timestampMs, typeOf } from './infer-types.js'
 import { createTable, identifier, unique } from './sql-text.js'
 
 /** @typedef {{ body: string | null, key: string | null, partition: string }} Sample `body` is null if it is not text */
@@ -19,15 +19,12 @@ const KEY_NAMES = { topic: 'topic', exchange: 'routing_key', stream: 'record_key
 
 /** @param {string} name @param {unknown[]} values @returns {Clock | undefined} */
 function clockOf(name, values) {
-  if (typeOf(values) === 'TIMESTAMP(3)') return { name, expression: null, times: values.map(timestampMs) }
-  const isNamed = TIME_NAME.test(name.replace(/(?<=[a-z])(?=[A-Z])/g, '_'))
-  if (!isNamed || !values.every((value) => value instanceof Numeral)) return
+  if (typeOf(values, name) === 'TIMESTAMP(3)') return { name, expression: null, times: values.map(timestampMs) }
+  if (!isNamed(TIME_NAME, name) || !values.every((value) => value instanceof Numeral)) return
   for (const factor of [1, 1_000]) {
     const times = values.map(({ value }) => value * factor)
     if (!times.every((time) => time >= EARLIEST_MS && time < LATEST_MS)) continue
-    const scaled = factor > 1 ? `${identifier(name)} * ${factor}` : identifier(name)
-    const ms = values.every(({ isInteger }) => isInteger) ? scaled : `CAST(${scaled} AS BIGINT)`
-    return { name, expression: `TO_TIMESTAMP_LTZ(${ms}, 3)`, times }
+    return { name, expression: `TO_TIMESTAMP_LTZ(${identifier(name)}, ${factor > 1 ? 0 : 3})`, times }
   }
 }
 

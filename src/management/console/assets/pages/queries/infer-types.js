@@ -9,6 +9,13 @@ export const FIELDS_MAX = 200
 const DATE = /^\d{4}-(0[1-9]|1[0-2])-(0[1-9]|[12]\d|3[01])$/
 const TIMESTAMP = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(Z|[+-]\d\d:\d\d)?$/
 
+/** A DOUBLE could round the next integer of this size. */
+const EXACT_MAX = 1e15
+const IDENTIFIER_NAME = /(^|[\W_])ids?$/i
+
+/** Whether a field's name matches, with `camelCase` read as `camel_Case`. @param {RegExp} pattern @param {string} name */
+export const isNamed = (pattern, name) => pattern.test(name.replace(/(?<=[a-z])(?=[A-Z])/g, '_'))
+
 /** A number as it was written: 21.0 is not an integer, and JavaScript cannot tell it from 21. */
 export class Numeral {
   /** @param {string} text */
@@ -43,22 +50,33 @@ export function fieldsOf(objects) {
 }
 
 /** `name TYPE` for each field. @param {[string, unknown[]][]} fields @returns {string[]} */
-export const columnsOf = (fields, depth = 0) => fields.map(([key, values]) => `${identifier(key)} ${typeOf(values, depth)}`)
+export const columnsOf = (fields, depth = 0) => fields.map(([key, values]) => `${identifier(key)} ${typeOf(values, key, depth)}`)
+
+/**
+ * JSON writes 150.0 as 150, so whole samples do not show that a field has no fractions.
+ * @param {Numeral[]} numerals
+ * @param {string} name
+ */
+function numberType(numerals, name) {
+  const mustBeExact = isNamed(IDENTIFIER_NAME, name) || numerals.some(({ value }) => Math.abs(value) >= EXACT_MAX)
+  return mustBeExact && numerals.every(({ isInteger }) => isInteger) ? 'BIGINT' : 'DOUBLE'
+}
 
 /**
  * What fits no other type is a STRING, which takes objects and arrays as JSON text.
  * @param {unknown[]} all
+ * @param {string} name of their field
  * @returns {string}
  */
-export function typeOf(all, depth = 0) {
+export function typeOf(all, name, depth = 0) {
   const values = all.filter((value) => value !== null)
   if (values.length === 0) return 'STRING'
   if (values.every((value) => typeof value === 'boolean')) return 'BOOLEAN'
-  if (values.every((value) => value instanceof Numeral)) return values.every((n) => n.isInteger) ? 'BIGINT' : 'DOUBLE'
+  if (values.every((value) => value instanceof Numeral)) return numberType(values, name)
   if (values.every((value) => timestampMs(value) >= 0)) return 'TIMESTAMP(3)'
   if (values.every((value) => typeof value === 'string' && DATE.test(value))) return 'DATE'
   if (depth >= DEPTH_MAX) return 'STRING'
-  if (values.every(Array.isArray)) return `ARRAY<${typeOf(values.flat(), depth + 1)}>`
+  if (values.every(Array.isArray)) return `ARRAY<${typeOf(values.flat(), name, depth + 1)}>`
   const fields = values.every(isObject) ? [...fieldsOf(values)] : []
   const columns = fields.length > FIELDS_MAX ? [] : columnsOf(fields, depth + 1)
   return columns.length > 0 ? `ROW<${columns.join(', ')}>` : 'STRING'
