@@ -2,8 +2,14 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
+import endpoints
+from broker import Broker
 from dialects import EPOCH_MS, ISTHMUS, TIME, Insert, timestamp
-from querying import table
+from faults import Shim
+from helpers import eventually
+from querying import WAIT_S, Client, sql_settings, table
 from targets import NEVER_IDLE, create_targets
 
 COLUMNS = "ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
@@ -92,3 +98,33 @@ def test_no_result_is_lost_at_the_first_split_of_a_target(sql, name):
     sql.wait(name, lambda query: query["counts"]["written"] >= sent, may_fail=True)
     written = [row["n"] for shard in range(3) for row in sql.read(f"{name}-{shard}")]
     assert sorted(written) == list(range(sent))
+
+
+@pytest.mark.single_node("moves the clock of one process")
+def test_a_data_stream_keeps_unread_records_beyond_its_default_retention(tmp_path):
+    def offsets():
+        return [str(sql.api("GET", f"streams/%2F/held-{shard}/offsets")) for shard in range(3)]
+
+    with Broker(tmp_path / "data", sql_settings()) as broker:
+        sql = Client(broker)
+        sql.api("PUT", "data-streams/%2F/held", {"shards": 1})
+        source, target = map(endpoints.stream, ("held", sql.create_stream("out")))
+        sql.create("q", endpoints.copy(source, target))
+        sql.publish("k", [{"s": "read"}], exchange="held")
+        sql.wait_caught_up("q")
+        sql.pause("q")
+        sql.publish("k", [{"s": "in the parent"}], exchange="held")
+        sql.api("POST", "data-streams/%2F/held/split", {"shard": 0})
+        sql.publish("k", [{"s": "in a child"}], exchange="held")
+        eventually(lambda: all("query:q" in it for it in offsets()), WAIT_S)
+
+        broker.kill()
+        Shim(broker).set_clock(2 * 86_400)
+        broker.start()
+        sql = Client(broker)
+        eventually(lambda: sql.api("GET", "queues/%2F/held-0")["messages"] == 1, WAIT_S)
+        sql.resume("q")
+        assert sql.wait_caught_up("q")["counts"]["missed"] == 0
+        assert [row["s"] for row in sql.read("out")] == ["read", "in the parent", "in a child"]
+        sql.delete("q")
+        assert "query:q" not in str(sql.api("GET", "streams/%2F/held-1/offsets"))

@@ -12,7 +12,7 @@ use isthmus_contract::{Command, Recall};
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::advisory::TOPIC_EXCHANGE;
 use isthmus_model::binding::MARK;
-use isthmus_model::internal::{GENERATED_PREFIX, permission_name};
+use isthmus_model::internal::{GENERATED_PREFIX, QUERY_OFFSET_PREFIX, permission_name};
 use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef,
@@ -126,9 +126,10 @@ pub(super) fn check_attach(
     check_read(access, owned, &attach.queue)
 }
 
-/// A user who may only read a stream must not make a delivery stream skip or repeat its records.
+/// A user who may only read a stream must not make a delivery stream skip or repeat its records,
+/// or decide what retention keeps for a query.
 fn check_offset(access: &mut dyn Access, stream: &str, name: &str) -> Result<(), Denied> {
-    if !name.starts_with(FIREHOSE_OFFSET_PREFIX) {
+    if !name.starts_with(FIREHOSE_OFFSET_PREFIX) && !name.starts_with(QUERY_OFFSET_PREFIX) {
         return Ok(());
     }
     check_named(access, Action::Configure, stream)

@@ -120,7 +120,9 @@ impl Stream {
         if !self.control.has_default_retention(self.options) {
             return self.trim_limit();
         }
-        let held = self.offsets.iter().filter(|(name, _)| name.starts_with(FIREHOSE_OFFSET_PREFIX));
+        let held = self.offsets.iter().filter(|(name, _)| {
+            name.starts_with(FIREHOSE_OFFSET_PREFIX) || name.starts_with(QUERY_OFFSET_PREFIX)
+        });
         held.map(|(_, next)| sequence_of(*next)).fold(self.trim_limit(), Sequence::min)
     }
 

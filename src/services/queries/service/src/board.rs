@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::{SettingKey, Table};
 use isthmus_query_protocol::Problem;
 use tokio::time::Instant;
 
@@ -64,6 +65,8 @@ pub(crate) struct Board {
     pub(crate) jobs: BTreeMap<String, (Arc<Job>, Option<WorkerId>)>,
     /// Previews by their ids, also after their jobs have ended.
     pub(crate) previews: BTreeMap<String, Arc<Trial>>,
+    /// The shard maps that the holds of queries were last reviewed for.
+    pub(crate) shard_maps: BTreeMap<SettingKey, Arc<Table>>,
 }
 
 impl Board {

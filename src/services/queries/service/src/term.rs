@@ -163,6 +163,7 @@ impl Term {
         for token in outdated {
             self.end_job_on(&mut board, &token, Outcome::Stopped);
         }
+        self.follow_shards(&mut board, &settings);
         self.wake();
     }
 

@@ -59,8 +59,8 @@ impl Checks {
                     Some(finding(Kind::QueryFailed, "is failing", reason, advice).after(GRACE))
                 }
                 QueryState::Paused if query.error.is_none() && query.lag >= PAUSED_LAG_MAX => {
-                    let advice = "Resume or delete the query. Until then, the messages of its \
-                                  topics, exchanges and delivery streams stay on disk.";
+                    let advice = "Resume or delete the query. Until then, its unread messages \
+                                  stay on disk.";
                     Some(finding(Kind::QueryBehind, "is paused with a large backlog", lags, advice))
                 }
                 QueryState::Paused => query.error.as_ref().map(|why| {
@@ -105,7 +105,7 @@ impl Checks {
                      {limit} MiB."
                 );
                 let advice = "Raise the limit with `isthmus queries update --memory-limit`, which \
-                              keeps the state, or shorten its windows or 'over.state-ttl'.";
+                              keeps the state, shorten its windows, or set 'over.state-ttl'.";
                 finding(Kind::QueryMemory, "is near its memory limit", reason, advice)
             }));
             let counts = query.counts_of_term;
