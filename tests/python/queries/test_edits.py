@@ -120,6 +120,53 @@ def test_a_statement_that_would_lose_its_position_needs_a_confirmation(sql: Clie
     sql.create(name, first, discard_state=True)
 
 
+@pytest.mark.parametrize(
+    "second",
+    [
+        "; INSERT INTO o SELECT * FROM b WHERE n > 1",
+        " UNION ALL SELECT * FROM b WHERE n > 1",
+        "; INSERT INTO p SELECT * FROM b WHERE n > 1",
+    ],
+    ids=["statement", "union", "target"],
+)
+def test_splitting_a_table_repeats_nothing_unless_confirmed(sql, name, second):
+    source, other, _ = map(sql.create_stream, (f"{name}.in", f"{name}.other", name))
+    tables = table("a", "n INT", source) + table("b", "n INT", source)
+    tables += table("o", "n INT", name) + table("p", "n INT", other)
+    whole = tables + "INSERT INTO o SELECT * FROM a"
+    sql.create(name, whole)
+    sql.publish(source, [{"n": 1}, {"n": 2}])
+    sql.wait_caught_up(name)
+
+    def results():
+        sql.wait_caught_up(name)
+        return sorted(row["n"] for target in (name, other) for row in sql.read(target))
+
+    split = f"{whole} WHERE n <= 1{second}"
+    assert "results are repeated" in refusal(sql, 409, name, split)
+    refused = cli(sql, "queries", "update", name, "-", text=split)
+    assert refused.returncode != 0 and "--discard-state" in refused.stderr
+    sql.publish(source, [{"n": 3}])
+    assert results() == [1, 2, 3]
+    assert cli(sql, "queries", "update", name, "-", "--discard-state", text=split).returncode == 0
+    assert results() == [1, 2, 2, 3, 3]
+
+
+def test_splitting_a_topics_table_skips_nothing_unless_confirmed(sql, name):
+    sql.create_stream(name)
+    whole = f"CREATE TABLE b (s STRING) WITH ({topic(name)});" + copy(topic(name), stream(name))
+    sql.create(name, whole, paused=True)
+    sql.publish(name, [{"s": "z"}], "amq.topic")
+    split = f"{whole} WHERE s < 'm'; INSERT INTO o SELECT * FROM b WHERE s >= 'm'"
+    assert "unread messages of table `i` (1)" in refusal(sql, 409, name, split)
+    sql.resume(name)
+    sql.wait_caught_up(name)
+    sql.create(name, split)
+    sql.publish(name, [{"s": "y"}], "amq.topic")
+    sql.wait_caught_up(name)
+    assert [row["s"] for row in sql.read(name)] == ["z", "y"]
+
+
 def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> None:
     name = sql.create_stream("weighted")
 
@@ -138,6 +185,25 @@ def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> N
     assert "open windows" in refusal(sql, 409, name, text("('a', 1.5)"))
     sql.create(name, text("('a', 10), ('longer', 90)"))
     assert send_times(sql, name, 3, 1001) == [102]
+
+
+def test_over_remembers_a_key_until_a_time_limit_is_added(sql, name):
+    def text(option):
+        return (
+            f"CREATE TABLE i (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({option});"
+            f"CREATE TABLE o (n BIGINT) WITH ({stream(name)});"
+            "INSERT INTO o SELECT COUNT(*) OVER (ORDER BY ts) FROM i"
+        )
+
+    def send_days(*days):
+        return send_times(sql, name, *((day - 200) * 86_400_000 for day in days))
+
+    sql.create(sql.create_stream(name), text(topic(name)))
+    assert send_days(0, 30, 31) == [1, 2]
+    sql.create(name, text(f"{topic(name)}, 'over.state-ttl' = '7 d'"))
+    assert send_days(32) == [1, 2, 3]
+    sql.create(name, text(f"'over.state-ttl' = '2 d', {topic(name)}"))
+    assert send_days(35, 36) == [1, 2, 3, 4, 1]
 
 
 def test_an_imported_legacy_query_waits_for_a_review_once(sql: Client) -> None:

@@ -100,6 +100,43 @@ test('it is shown, paused, changed and deleted', async () => {
   expectRefusals(/status of 40[49]/)
 })
 
+test('a column that is inferred from whole numbers takes fractions, and splitting its table asks first', async () => {
+  const { page, dialog } = s
+  const order = (payload) => s.api('POST', 'exchanges/%2F/amq.default/publish', { routing_key: 'orders', payload })
+  await s.api('PUT', 'queues/%2F/orders', { arguments: { 'x-queue-type': 'stream' } })
+  await order('{"id": 1, "amount": 50}')
+  await order('{"id": 2, "amount": 150}')
+  await open(page, 'queries/new')
+  await press('Add a source')
+  await dialog.getByLabel('Name').fill('orders')
+  await page.keyboard.press('Enter')
+  await dialog.getByText('Inferred from 2 records').waitFor()
+  await press('Insert into the editor')
+  const [table] = (await editor().inputValue()).split('SELECT')
+  await editor().fill(`${table}SELECT id, amount FROM orders WHERE amount > 100`)
+  await order('{"id": 3, "amount": 199.99}')
+  await order('{"id": 4, "amount": 100.5}')
+  await order('{"id": 5.5, "amount": 300}')
+  await press('Start preview')
+  await row('199.99').waitFor()
+  await row('100.5').waitFor()
+  await row('unreadable', "'5.5' does not fit into BIGINT").waitFor()
+
+  const sql = `${table}CREATE TABLE o (amount DOUBLE) WITH ('connector' = 'queue', 'queue' = 'sums');
+    INSERT INTO o SELECT amount FROM orders`
+  await s.api('PUT', 'queries/%2F/split', { sql })
+  await open(page, 'queries/%2F/split/edit')
+  const split = `${table.replace('`orders`', '`large`')}${sql} WHERE amount <= 100; INSERT INTO o SELECT amount FROM large WHERE amount > 100`
+  await editor().fill(split)
+  await press('Save')
+  await dialog.getByText('their results are repeated').waitFor()
+  assert.equal((await s.api('GET', 'queries/%2F/split')).sql, sql)
+  await press('Discard and save')
+  await page.getByRole('button', { name: 'Pause' }).waitFor()
+  assert.equal((await s.api('GET', 'queries/%2F/split')).sql, split)
+  expectRefusals(/status of 40[49]/)
+})
+
 test('without a worker, the editor says how to get one', async () => {
   const page = await visit(s.browser, `${process.env.ISTHMUS_TEST_WORKERLESS}#/queries/new`)
   await logIn(page)

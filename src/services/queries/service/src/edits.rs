@@ -144,17 +144,21 @@ fn flows<'a>(plan: &'a Plan, sources: &'a [Source]) -> Vec<Flow<'a>> {
     plan.outputs.iter().flat_map(of_output).collect()
 }
 
-/// The tables whose statement moves to another table on the same stream, which has its own position.
+/// The tables whose rows a target also gets, or gets instead, through another table with its own position.
 fn moved<'a>(old: &[Flow<'a>], new: &[Flow<'_>]) -> Vec<&'a Source> {
-    let has = |flows: &[Flow<'_>], (output, source): &Flow<'_>| {
-        flows.iter().any(|it| it.0.target == output.target && it.1.id == source.id)
+    let is_old = |(output, source): &Flow<'_>| {
+        old.iter().any(|it| it.0.target == output.target && it.1.id == source.id)
     };
-    let is_replaced = |flow: &&Flow<'a>| {
-        let mut added = new.iter().filter(|it| !has(old, it));
-        !has(new, flow)
-            && added.any(|it| it.0.target == flow.0.target && it.1.stream == flow.1.stream)
+    let is_moved = |(output, source): &&Flow<'a>| {
+        let mut added = new.iter().filter(|it| !is_old(it));
+        added.any(|it| it.0.target == output.target && overlap(it.1, source))
     };
-    old.iter().filter(is_replaced).map(|(_, source)| *source).collect()
+    old.iter().filter(is_moved).map(|(_, source)| *source).collect()
+}
+
+/// Whether one of two sources gets all the messages of the other.
+fn overlap(a: &Source, b: &Source) -> bool {
+    a.input.source == b.input.source || widens(&a.input, &b.input) || widens(&b.input, &a.input)
 }
 
 /// The removed statements that could not continue if they were restored: their topic is no longer
@@ -213,22 +217,36 @@ impl Locked<'_> {
             backlog.push(format!("results that are not written yet ({})", checkpoint.unsent));
         }
         let (old_flows, new_flows) = (flows(&old.plan, &old_sources), flows(plan, &sources));
-        let mut restarted = moved(&old_flows, &new_flows);
+        let (mut unread, mut restarted): (Vec<_>, Vec<_>) =
+            moved(&old_flows, &new_flows).into_iter().partition(|it| it.binding.is_some());
         for source in removed {
-            let table = &source.input.table;
             if source.binding.is_some() {
-                let unread = term.unread(key, source, &checkpoint).await;
-                let unread = unread.map(|(lag, _)| lag).filter(|count| *count > 0);
-                backlog.extend(unread.map(|n| format!("unread messages of table `{table}` ({n})")));
+                unread.push(source);
             } else if added.iter().any(|new| new.stream == source.stream) {
                 restarted.push(source);
             }
         }
+        // Another table has its own buffer, which starts empty.
+        for (table, source) in BTreeMap::from_iter(unread.iter().map(|it| (&it.input.table, it))) {
+            let count = term.unread(key, source, &checkpoint).await;
+            let count = count.map(|(lag, _)| lag).filter(|count| *count > 0);
+            backlog.extend(count.map(|n| format!("unread messages of table `{table}` ({n})")));
+        }
         for source in &added {
             let partitions = source.partitions(term, &client, &key.vhost).await?;
-            let mut former = checkpoint.former.iter().map(|former| &former.positions);
-            if former.any(|read| partitions.iter().any(|it| read.contains_key(&it.id()))) {
+            let shares = |read: &Positions| partitions.iter().any(|it| read.contains_key(&it.id()));
+            if checkpoint.former.iter().any(|former| shares(&former.positions)) {
                 restarted.push(source);
+            }
+            // Whatever its target is, the query has already written results for these records.
+            let is_read = |old: &&Source| checkpoint.positions.get(&old.id).is_some_and(shares);
+            if let Some(old) = old_sources.iter().find(is_read).filter(|_| source.reads_history()) {
+                restarted.retain(|it| it.id != old.id);
+                state.push(format!(
+                    "the position of table `{}` for table `{}`, so records are read again and \
+                     their results are repeated",
+                    old.input.table, source.input.table
+                ));
             }
         }
         for table in BTreeSet::from_iter(restarted.iter().map(|source| &source.input.table)) {
