@@ -28,6 +28,7 @@ import { card, emptyState } from './card.js'
  * @property {string} [isFor] what a screen reader calls a column without a label
  * @property {boolean} [isTick]
  * @property {boolean} [isWide] left out on phones
+ * @property {boolean} [isNarrow] shown only on phones
  * @property {Sort} [sort]
  */
 
@@ -116,8 +117,8 @@ export function table({ description, actions, hasHeading = true, ...options }) {
 }
 
 /** @template Row @param {Column<Row>} column */
-const classes = ({ label, isNumber, isWide, isTick }) =>
-  [isNumber && 'number', isWide && 'wide', isTick ? 'tick' : !label && 'row-actions']
+const classes = ({ label, isNumber, isWide, isNarrow, isTick }) =>
+  [isNumber && 'number', isWide && 'wide', isNarrow && 'phone-only', isTick ? 'tick' : !label && 'row-actions']
     .filter(Boolean).join(' ') || null
 
 /** @template Row @param {Column<Row>} column @param {((field: string) => void) | undefined} onSort */

@@ -140,7 +140,7 @@ test('tags, permissions and limits are edited, and the password stays', async ()
   assert.deepEqual(await s.api('GET', 'topic-permissions'), [])
   const filters = ['devices/{username}/#', MARKUP]
   await act('Edit permissions of billing in /', { 'MQTT subscribe filters': filters.join('\n') }, 'Save')
-  await s.page.getByText(`subscribe ${filters[0]}`).waitFor()
+  await s.page.getByRole('cell', { name: `subscribe ${filters[0]}` }).waitFor()
   await act('Edit permissions of billing in /', { Configure: '^billing' }, 'Save')
   assert.deepEqual((await s.api('GET', 'permissions/%2F/billing')).subscribe, filters)
   await act('Change password', { Password: 'rotated' }, 'Change password')

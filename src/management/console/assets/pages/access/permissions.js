@@ -1,22 +1,22 @@
 // Permissions and topic permissions, of one user or in one virtual host.
 
-import { path } from '../../api.js'
-import { el, field, link } from '../../dom.js'
+import { get, path } from '../../api.js'
+import { el, link, setText } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { picker, vhostField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
+import { FILTERS, FULL_ACCESS, KEYS_HELP, LABELS, PATTERNS_HELP, grantLines, grantsOf, permissionFields,
+  topicPermissionFields } from './permission-fields.js'
 
-/** @typedef {'configure' | 'write' | 'read'} Action */
+/** @typedef {import('./permission-fields.js').Action} Action */
 /**
  * @typedef {Pick<Api.Permission | Api.TopicPermission, 'user' | 'vhost' | 'read' | 'write'>
  *   & Partial<Api.Permission & Api.TopicPermission>} Permission
  */
 /** @typedef {{ user?: string, vhost?: string }} Scope one of the two */
-
-const LABELS = { configure: 'Configure', write: 'Write', read: 'Read' }
 
 /**
  * @typedef {object} Kind
@@ -25,61 +25,26 @@ const LABELS = { configure: 'Configure', write: 'Write', read: 'Read' }
  * @property {string} title
  * @property {string} description
  * @property {string} empty what it means to have none
- * @property {Partial<Record<Action, string>>} hints
+ * @property {Action[]} actions
+ * @property {typeof permissionFields | typeof topicPermissionFields} fields
  */
 
 /** @type {Kind} */
-const RESOURCES = { path: 'permissions', what: 'permissions', title: 'Permissions',
-  description: 'Regular expressions for the names of queues and exchanges. An empty one allows nothing.',
+const RESOURCES = { path: 'permissions', what: 'permissions', title: 'Permissions', description: PATTERNS_HELP,
   empty: 'A user needs permissions in a virtual host to connect to it.',
-  hints: { configure: 'Create and delete.', write: 'Publish.', read: 'Consume and purge.' } }
+  actions: ['configure', 'write', 'read'], fields: permissionFields }
 
 /** @type {Kind} */
-const TOPICS = { path: 'topic-permissions', what: 'topic permissions', title: 'Topic permissions',
-  description: 'Regular expressions for the routing keys of a topic exchange, which include MQTT topics.',
+const TOPICS = { path: 'topic-permissions', what: 'topic permissions', title: 'Topic permissions', description: KEYS_HELP,
   empty: 'Without topic permissions or MQTT filters, all routing keys are allowed.',
-  hints: { write: 'Publish. May contain {username}, {vhost} and {client_id}.', read: 'Bind and subscribe.' } }
-
-/**
- * @param {Action[]} offered
- * @param {Partial<Permission>} [initial]
- * @param {Kind} [kind]
- */
-export function patternFields(offered, initial = {}, { hints, description } = RESOURCES) {
-  const inputs = offered.map((action) => el('input', { class: 'code', value: initial[action] ?? '.*',
-    autocapitalize: 'none', spellcheck: 'false' }))
-  return {
-    nodes: [el('p', { class: 'muted' }, description),
-      ...offered.map((action, i) => field(LABELS[action], inputs[i], hints[action]))],
-    value: () => Object.fromEntries(offered.map((action, i) => [action, inputs[i].value])),
-    setAll: (/** @type {string} */ pattern) => { for (const input of inputs) input.value = pattern },
-  }
-}
-
-const FILTERS = /** @type {const} */ ([['publish', 'MQTT publish filters'], ['subscribe', 'MQTT subscribe filters']])
-
-/** @param {Partial<Permission>} initial */
-function filterFields(initial) {
-  const inputs = FILTERS.map(([name]) => el('textarea', { class: 'code', rows: 2, autocapitalize: 'none',
-    spellcheck: 'false', placeholder: 'devices/{username}/#' }, (initial[name] ?? []).join('\n')))
-  return {
-    nodes: [el('p', { class: 'muted' }, 'To allow only some MQTT topics, empty the patterns above and list one filter ' +
-      'per line. Filters can contain +, #, {username} and {client_id}.'),
-    ...FILTERS.map(([, label], i) => field(label, inputs[i]))],
-    value: () => ({ topic_exchange: initial.topic_exchange,
-      ...Object.fromEntries(FILTERS.map(([name], i) => [name, inputs[i].value.split('\n').filter((line) => line.trim())])) }),
-  }
-}
+  actions: ['write', 'read'], fields: topicPermissionFields }
 
 /** @type {import('../../ui/table.js').Column<Permission>} */
-const FILTER_COLUMN = { label: 'MQTT filters', content: (row) => {
-  const lines = FILTERS.flatMap(([name]) => (row[name] ?? []).map((filter) =>
-    el('code', { class: 'pattern' }, el('span', { class: 'muted' }, `${name} `), filter)))
-  return lines.length > 0 ? el('div', {}, ...lines) : el('span', { class: 'muted' }, 'None')
-} }
+const FILTER_COLUMN = { label: 'MQTT filters', isWide: true,
+  content: ({ publish, subscribe }) => grantLines(grantsOf({ publish, subscribe })) }
 
-/** @param {Kind} kind */
-const actionsOf = (kind) => /** @type {Action[]} */ (Object.keys(kind.hints))
+/** A phone has no room for a column each. @type {import('../../ui/table.js').Column<Permission>} */
+const SUMMARY_COLUMN = { label: 'Allows', isNarrow: true, content: (row) => grantLines(grantsOf(row)) }
 
 /** @param {Permission} permission */
 const whose = ({ user, vhost, exchange }) => `of ${user} ${exchange === undefined ? '' : `for ${exchange} `}in ${vhost}`
@@ -98,7 +63,7 @@ function list(kind, scope) {
     ? /** @type {const} */ (['user', 'User', 'users']) : /** @type {const} */ (['vhost', 'Virtual host', 'vhosts'])
   const owner = scope.user === undefined ? path`vhosts/${scope.vhost ?? ''}` : path`users/${scope.user}`
   /** @param {Action} action @returns {import('../../ui/table.js').Column<Permission>} */
-  const pattern = (action) => ({ label: LABELS[action], isWide: action === 'configure', content: (row) => row[action]
+  const pattern = (action) => ({ label: LABELS[action], isWide: true, content: (row) => row[action]
     ? el('code', { class: 'pattern' }, row[action]) : el('span', { class: 'muted' }, 'None') })
   return serverList({
     what, title, description, sort: other, prefix: kind === TOPICS ? 'topic-' : '',
@@ -109,8 +74,9 @@ function list(kind, scope) {
     columns: [
       { label, sort: other, text: (row) => row[other], href: (row) => link(page, row[other]),
         note: (row) => row.exchange === undefined ? '' : `Exchange ${row.exchange}` },
-      ...actionsOf(kind).map(pattern),
+      ...kind.actions.map(pattern),
       ...kind === RESOURCES ? [FILTER_COLUMN] : [],
+      SUMMARY_COLUMN,
       { label: '', control: (row, latest) => actions(
         button('Edit', () => edit(kind, latest()), { kind: 'quiet', name: `Edit ${what} ${whose(row)}` }),
         button('Remove', () => remove(kind, row), { kind: 'quiet danger', name: `Remove ${what} ${whose(row)}` })) },
@@ -118,24 +84,63 @@ function list(kind, scope) {
   })
 }
 
-/** @param {Kind} kind @param {Partial<Permission>} known the dialog asks for the rest */
+/** @param {Kind} kind @param {string} user @returns {Promise<Permission[]>} */
+const permissionsOf = (kind, user) => get(path`users/${user}/` + kind.path)
+
+/** The API omits empty lists. @param {Permission} permission */
+const withLists = (permission) => ({ ...Object.fromEntries(FILTERS.map(([name]) => [name, []])), ...permission })
+
+/**
+ * The form shows the stored permission of whatever is chosen, and replaces none that it has not shown.
+ * @param {Kind} kind
+ * @param {Partial<Permission>} known the dialog asks for the rest
+ */
 async function edit(kind, known) {
+  const own = known.user === undefined ? [] : await permissionsOf(kind, known.user)
+  const first = own.find(({ vhost }) => vhost === '/') ?? own.at(0)
   const fixed = (/** @type {string} */ value) => ({ node: null, value: () => value })
   const user = known.user === undefined ? picker('User', () => 'users', { isRequired: true }) : fixed(known.user)
-  const vhost = known.vhost === undefined ? await vhostField() : fixed(known.vhost)
+  const vhost = known.vhost === undefined ? await vhostField(first?.vhost) : fixed(known.vhost)
   const exchange = kind === TOPICS && known.exchange === undefined
-    ? picker('Exchange', () => path`exchanges/${vhost.value()}`, { value: 'amq.topic', isRequired: true })
+    ? picker('Exchange', () => path`exchanges/${vhost.value()}`, { value: first?.exchange ?? 'amq.topic', isRequired: true })
     : fixed(known.exchange ?? '')
-  const patterns = patternFields(actionsOf(kind), known, kind)
-  const filters = kind === RESOURCES ? filterFields(known) : null
+  const target = () => kind.path + path`/${vhost.value()}/${user.value()}` + (kind === TOPICS ? path`/${exchange.value()}` : '')
+  const fields = kind.fields()
+  const state = el('p', { role: 'status' })
+  /** @type {{ target: string, stored: Permission } | undefined} */
+  let shown
+
+  /** @param {Permission[]} all of the chosen user */
+  function show(all) {
+    const stored = all.find((one) => one.vhost === vhost.value() && (one.exchange ?? '') === exchange.value())
+    // What was typed for a new permission stays while the choice is still being made.
+    if (stored || shown) fields.set(stored ?? FULL_ACCESS)
+    shown = stored && { target: target(), stored }
+    setText(state, stored ? `These are the current ${kind.what}.` : `Saving adds these ${kind.what}.`)
+    state.dispatchEvent(new Event('input', { bubbles: true }))
+  }
+
+  async function load() {
+    const chosen = target()
+    // After a failure, the request only creates, so it cannot replace what was not shown.
+    const all = user.value() ? await permissionsOf(kind, user.value()).catch(() => []) : []
+    if (chosen === target() && chosen !== shown?.target) show(all)
+  }
+
+  function request() {
+    const stored = shown?.target === target() ? withLists(shown.stored) : null
+    return { method: /** @type {const} */ ('PUT'), path: target(), body: fields.value(), ...createOrEdit(stored), unwrap: withLists }
+  }
+
+  fields.set(FULL_ACCESS)
+  show(own)
+  for (const { node } of [user, vhost, exchange]) node?.addEventListener('input', load)
   const subject = known.user && known.vhost ? whose(/** @type {Permission} */ (known))
     : known.user ? `of ${known.user}` : `in ${known.vhost}`
   ask({
     title: `${kind.title} ${subject}`, action: 'Save', done: `${kind.title} saved.`,
-    content: [user.node, vhost.node, exchange.node, ...patterns.nodes, ...filters?.nodes ?? []],
-    requests: () => [{ method: 'PUT', ...known.read !== undefined && createOrEdit(known),
-      path: kind.path + path`/${vhost.value()}/${user.value()}` + (kind === TOPICS && known.exchange ? path`/${known.exchange}` : ''),
-      body: { ...kind === TOPICS && { exchange: exchange.value() }, ...patterns.value(), ...filters?.value() } }],
+    content: [user.node, vhost.node, exchange.node, state, ...fields.nodes],
+    requests: () => [request()],
   })
 }
 

@@ -1,30 +1,35 @@
 // Creating, changing and deleting users.
 
 import { change, get, path } from '../../api.js'
-import { el, field, link } from '../../dom.js'
+import { el, field, fill, link } from '../../dom.js'
 import { badge, badges } from '../../ui/badge.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, choice, optional, vhostField } from '../../ui/form.js'
 import { userName } from '../../user.js'
 import { find } from './lookup.js'
-import { patternFields } from './permissions.js'
+import { FULL_ACCESS, OWN_TOPICS, grantLines, grantsOf, permissionFields } from './permission-fields.js'
 
 const TAGS = new Map(Object.entries({
   management: 'Uses the console and the API within the user’s virtual hosts.',
-  'message-browser': 'Also views messages there, without the read permission.',
-  policymaker: 'Also manages policies, bridges and upstreams there.',
+  'message-browser': 'Views messages in the user’s virtual hosts, without the read permission.',
+  policymaker: 'Uses the console, and manages policies, bridges, upstreams and queries, within the user’s virtual hosts.',
   monitoring: 'Sees all virtual hosts, connections and nodes.',
   administrator: 'Manages everything, including users and permissions.',
 }))
 
-const PRESETS = [
-  { name: 'application', label: 'Application', hint: 'Publishes and consumes. No console.', tags: [], pattern: '.*' },
-  { name: 'monitoring', label: 'Monitoring', hint: 'Sees statistics, changes nothing.', tags: ['monitoring'], pattern: '' },
+/** @type {{ name: string, label: string, hint: string, tags: string[], permission: import('./permission-fields.js').Values }[]} */
+const LEVELS = [
+  { name: 'application', label: 'Application', hint: 'Uses all queues and exchanges. No console.', tags: [],
+    permission: FULL_ACCESS },
+  { name: 'device', label: 'Device', hint: 'Uses only its own MQTT topics. No console.', tags: [],
+    permission: { publish: [OWN_TOPICS], subscribe: [OWN_TOPICS] } },
+  { name: 'team', label: 'Team operator', hint: 'Manages one virtual host, and sees no other.', tags: ['policymaker'],
+    permission: FULL_ACCESS },
   { name: 'browser', label: 'Message browser', hint: 'Views messages. Cannot consume or purge.',
-    tags: ['management', 'message-browser'], pattern: '' },
-  { name: 'operator', label: 'Operator', hint: 'Manages queues and policies.', tags: ['policymaker', 'monitoring'], pattern: '.*' },
-  { name: 'administrator', label: 'Administrator', hint: 'Manages everything.', tags: ['administrator'], pattern: '.*' },
+    tags: ['management', 'message-browser'], permission: {} },
+  { name: 'monitoring', label: 'Monitoring', hint: 'Sees the statistics of all virtual hosts.', tags: ['monitoring'], permission: {} },
+  { name: 'administrator', label: 'Administrator', hint: 'Manages everything.', tags: ['administrator'], permission: FULL_ACCESS },
 ]
 
 /** @param {string[]} tags */
@@ -66,27 +71,44 @@ export async function createUser() {
   const name = el('input', { required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
   const password = await passwordField()
   const tags = tagsField([])
-  const patterns = patternFields(['configure', 'write', 'read'])
+  const permission = permissionFields()
   const adopt = checkbox('Adopt existing objects', { hint: 'Hands over the sessions, subscriptions, bridges and ' +
     'queries of a deleted user with this name, including their messages.' })
-  const preset = choice('Access level', PRESETS, 'application', (chosen) => {
-    const { tags: own = [], pattern = '' } = PRESETS.find(({ name }) => name === chosen) ?? {}
-    tags.set(own)
-    patterns.setAll(pattern)
-  })
+  // Working in a virtual host needs access to it, which empty patterns give. Monitoring sees all without.
+  const entersVhost = () => grantsOf(permission.value()).length > 0 ||
+    tags.value().some((tag) => ['management', 'policymaker'].includes(tag) || tag.startsWith('message-browser'))
+  const summary = el('dl', { class: 'granted' })
+
+  function summarize() {
+    const grants = grantsOf(permission.value())
+    fill(summary, el('dt', {}, 'Tags'), el('dd', {}, tags.value().length === 0 ? el('span', { class: 'muted' }, 'None')
+      : el('div', {}, ...tags.value().map((tag) => el('div', { class: 'granted-tag' }, tagBadges([tag]), el('small', {}, TAGS.get(tag)))))),
+    el('dt', {}, entersVhost() ? `Permissions in ${vhost.value()}` : 'Permissions'),
+    el('dd', {}, entersVhost() && grants.length === 0 ? 'May enter it, but cannot publish, consume or delete.' : grantLines(grants)))
+  }
+
+  /** @param {string} chosen */
+  function apply(chosen) {
+    const level = LEVELS.find(({ name }) => name === chosen) ?? LEVELS[0]
+    tags.set(level.tags)
+    permission.set(level.permission)
+    summarize()
+    summary.dispatchEvent(new Event('input', { bubbles: true }))
+  }
+
+  const level = choice('Access level', LEVELS, 'application', apply)
+  const sections = [optional('Edit permissions', false, ...permission.nodes), optional('Edit tags', false, ...tags.nodes)]
+  for (const node of [vhost.node, ...sections]) node.addEventListener('input', summarize)
+  apply(level.value())
   ask({
     title: 'Create user', action: 'Create user', done: 'User created.',
-    content: [field('Name', name), password.node, preset.node, vhost.node,
-      optional('Permissions', false, ...patterns.nodes), optional('Tags', false, ...tags.nodes),
+    content: [field('Name', name), password.node, level.node, vhost.node, summary, ...sections,
       optional('Deleted user', false, adopt.node)],
     requests: () => {
       /** @type {import('../../ui/dialog.js').Request[]} */
       const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
         body: /** @satisfies {Api.PutUser} */ ({ ...password.value(), tags: tags.value() }) }]
-      // Browsing needs access to the virtual host, which empty patterns give.
-      if (Object.values(patterns.value()).some(Boolean) || tags.value().some((tag) => tag.startsWith('message-browser'))) {
-        all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: patterns.value() })
-      }
+      if (entersVhost()) all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: permission.value() })
       return all
     },
     then: () => { location.hash = link('users', name.value) },

@@ -119,7 +119,7 @@ function detailsTab(latest) {
       ['Exchange', el('a', { href: link('exchanges', vhost, name) }, name)],
       ['Capacity mode', now.mode === 'ON_DEMAND' ? 'On-demand' : 'Provisioned'],
       ['Maximum record size', bytes(now.max_record_kib * 1_024)],
-      now.encryption !== 'NONE' && ['Server-side encryption', 'Requested'],
+      now.encryption !== 'NONE' && ['Server-side encryption', 'Enabled'],
       ['Created', now.created_at !== null && date(now.created_at)],
       ['Virtual host', vhost],
       ['Tags', tagBadges(now.tags)],

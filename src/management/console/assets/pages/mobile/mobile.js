@@ -1,12 +1,12 @@
 // SMS and mobile push: platform applications, SMS settings and captured messages of one virtual host.
 
 import { path, vhostNames } from '../../api.js'
-import { el, link, select } from '../../dom.js'
+import { el, fill, link, select } from '../../dom.js'
 import { count } from '../../format.js'
 import { need } from '../../permissions.js'
 import { status } from '../../ui/badge.js'
-import { button } from '../../ui/button.js'
-import { emptyState } from '../../ui/card.js'
+import { actions, button } from '../../ui/button.js'
+import { emptyState, stack } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { tabs } from '../../ui/tabs.js'
@@ -19,16 +19,36 @@ export const enabledStatus = ({ attributes, problem }) => problem ? status('Fail
   : attributes.Enabled === 'true' ? status('Enabled', 'ok') : status('Disabled', 'neutral')
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
-export function mobile({ names: [vhost = '/'] }) {
-  const { node, refresh } = tabs([
-    { name: 'applications', label: 'Push applications', open: () => explained(applications(vhost)) },
-    { name: 'sms', label: 'SMS', open: () => explained(sms(vhost)) },
-    { name: 'captured', label: 'Captured messages', open: () => explained(captured(vhost)) },
-  ])
+export function mobile({ names: [named] }) {
+  const [body, buttons] = [stack(), actions()]
+  /** @type {(() => Promise<void>) | undefined} */
+  let refreshTabs
+
+  /** @param {string} vhost */
+  function show(vhost) {
+    const { node, refresh } = tabs([
+      { name: 'applications', label: 'Push applications', open: () => explained(applications(vhost)) },
+      { name: 'sms', label: 'SMS', open: () => explained(sms(vhost)) },
+      { name: 'captured', label: 'Captured messages', open: () => explained(captured(vhost)) },
+    ])
+    fill(body, node)
+    fill(buttons, vhostChooser(vhost), button('Create application', () => editApplication(vhost),
+      { kind: 'primary', icon: 'plus', needs: [need('push', { vhost })] }))
+    return refresh
+  }
+
+  async function refresh() {
+    refreshTabs ??= show(named ?? await defaultVhost())
+    await refreshTabs()
+  }
   return { title: 'SMS and push', description: 'SNS sends text messages to phones and push notifications to apps.',
-    content: [node], refresh, actions: [vhostChooser(vhost),
-      button('Create application', () => editApplication(vhost), { kind: 'primary', icon: 'plus',
-        needs: [need('push', { vhost })] })] }
+    content: [body], refresh, actions: [buttons] }
+}
+
+/** A team's user may have no access to `/`. */
+async function defaultVhost() {
+  const names = (await vhostNames()).map(({ name }) => name)
+  return names.includes('/') ? '/' : names.at(0) ?? '/'
 }
 
 /** Hidden while there is nothing to choose. @param {string} vhost */
