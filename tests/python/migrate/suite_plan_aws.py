@@ -16,6 +16,7 @@ import pytest
 from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
 
+from at_rest import write_keys
 from broker import Broker, binary
 from helpers import eventually
 from test_plan import isthmus, manage, planned
@@ -99,8 +100,10 @@ def described(url):
     for name, given in QUEUES.items():
         queue = sqs.get_queue_url(QueueName=name)["QueueUrl"]
         has = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["All"])["Attributes"]
+        # Only an encrypted broker reports the key.
         seen[name] = [json.loads(has[key]) if "Policy" in key else has[key]
-                      for key in [*given, "QueueArn", "MessageRetentionPeriod"]]
+                      for key in [*given, "QueueArn", "MessageRetentionPeriod"]
+                      if key != "KmsMasterKeyId"]
         seen[name].append(sqs.list_queue_tags(QueueUrl=queue)["Tags"])
     seen["topics"] = sorted(topic["TopicArn"] for topic in sns.list_topics()["Topics"])
     seen["tags"] = sns.list_tags_for_resource(ResourceArn=f"{SNS}:orders")["Tags"]
@@ -129,7 +132,8 @@ def moto():
 
 @pytest.fixture
 def old_isthmus(tmp_path):
-    with Broker(tmp_path / "old", {"aws.accounts": f"{ACCOUNT}=/"}) as broker:
+    settings = {"aws.accounts": f"{ACCOUNT}=/"} | write_keys(tmp_path / "old.key")
+    with Broker(tmp_path / "old", settings) as broker:
         yield url_of(broker)
 
 

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from at_rest import write_keys
+from broker import Broker
 from test_mqtt import api
 
-from .objects import ROLE
+from .objects import ROLE, settings
 
 pytestmark = pytest.mark.soak_only
 
@@ -105,6 +107,14 @@ resource "aws_kinesis_firehose_delivery_stream" "hook" {
   }
 }
 """
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory, s3_url, functions):
+    """It has a master key, because a stream requests encryption."""
+    files = tmp_path_factory.mktemp("tofu")
+    with Broker(files / "data", settings(s3_url, functions.url) | write_keys(files / "key")) as started:
+        yield started
 
 
 def test_apply_plan_update_and_destroy(broker, url, kinesis, firehose, bucket, tmp_path):

@@ -94,18 +94,14 @@ def test_tags(firehose):
     assert stream.describe()["VersionId"] == "1"
 
 
-@pytest.mark.single_node("needs a broker without encryption at rest")
-def test_encryption_is_shown_but_not_claimed_for_records(broker, firehose):
+def test_a_customer_managed_key_needs_its_arn(firehose):
     stream = DeliveryStream(firehose, QUIET)
     key = {"KeyType": "CUSTOMER_MANAGED_CMK", "KeyARN": KEY}
-    stream.start_delivery_stream_encryption(DeliveryStreamEncryptionConfigurationInput=key)
-    assert stream.describe()["DeliveryStreamEncryptionConfiguration"] == key | {"Status": "ENABLED"}
-    assert stream.put_record(Record={"Data": b"a"})["Encrypted"] is False
-    eventually(lambda: any("unencrypted" in line and stream.arn in line for line in broker.output))
     stream.stop_delivery_stream_encryption()
     assert stream.describe()["DeliveryStreamEncryptionConfiguration"] == {"Status": "DISABLED"}
-    assert refused(stream.start_delivery_stream_encryption,
-                   DeliveryStreamEncryptionConfigurationInput=key | {"KeyARN": None})[0] == INVALID
+    code, message = refused(stream.start_delivery_stream_encryption,
+                            DeliveryStreamEncryptionConfigurationInput=key | {"KeyARN": None})
+    assert code == INVALID and "KeyARN" in message
 
 
 def test_limits_of_puts(broker, firehose, kinesis):

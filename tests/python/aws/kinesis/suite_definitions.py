@@ -28,7 +28,6 @@ def elaborate(kinesis, name):
     stream = Stream(kinesis, 2, name, Tags={"team": "a"}, MaxRecordSizeInKiB=2048)
     stream.update_shard_count(TargetShardCount=3, ScalingType="UNIFORM_SCALING")
     stream.increase_stream_retention_period(RetentionPeriodHours=100)
-    stream.start_stream_encryption(EncryptionType="KMS", KeyId="alias/a")
     stream.enable_enhanced_monitoring(ShardLevelMetrics=["IncomingBytes"])
     stream.update_stream_mode(StreamModeDetails={"StreamMode": "ON_DEMAND"})
     for arn in (stream.arn, stream.register(Tags={"team": "b"})):

@@ -67,7 +67,6 @@ def test_attributes_as_terraform_sets_them(sns: BaseClient, topic: Topic) -> Non
         "Policy": policy,
         "HTTPSuccessFeedbackSampleRate": "0",
         "SignatureVersion": "2",
-        "KmsMasterKeyId": "alias/aws/sns",
         "TracingConfig": "PassThrough",
         "DeliveryPolicy": '{"http":{"disableSubscriptionOverrides":false}}',
     }

@@ -1,6 +1,5 @@
 """The encryption attributes of SQS, SNS, Kinesis and Firehose, on plain and encrypted brokers."""
 
-import json
 import os
 import secrets
 import ssl
@@ -13,7 +12,10 @@ from typing import Any
 
 import pytest
 
+from anywhere import SHARED_SECRET, wait_for_sqs
+from at_rest import write_keys
 from broker import Broker, binary
+from cluster import Cluster
 from firehose.objects import settings
 from firehose.streams import LONG_BUFFERING, to_bucket
 from helpers import eventually
@@ -29,6 +31,7 @@ QUIET = to_bucket("quiet", BufferingHints=LONG_BUFFERING)
 # Nothing is delivered within the tests, so no storage listens there.
 FIREHOSE = settings("http://127.0.0.1:9")
 REQUIRED = {"aws.require_encryption": "true"}
+PLAIN_BROKER = pytest.mark.single_node("needs a broker without encryption at rest")
 
 
 class Clients:
@@ -60,6 +63,13 @@ class Clients:
     def request(self, name: str) -> None:
         for request in self.requests(name):
             request()
+
+    def withdraw(self, name: str) -> None:
+        self.sqs.set_queue_attributes(QueueUrl=name, Attributes={"KmsMasterKeyId": ""})
+        self.sns.set_topic_attributes(
+            TopicArn=topic(name), AttributeName="KmsMasterKeyId", AttributeValue="")
+        self.kinesis.stop_stream_encryption(StreamName=name, EncryptionType="KMS", KeyId=KEY)
+        self.firehose.stop_delivery_stream_encryption(DeliveryStreamName=name)
 
     def writes(self, name: str) -> list[Callable[[], Any]]:
         return [
@@ -161,6 +171,30 @@ def test_an_encrypted_broker_claims_encryption(encrypted: Broker, name: str) -> 
         assert clients.attributes(other) == {SSE: shown}
 
 
+def test_one_encryption_ends_the_other(encrypted: Broker, name: str) -> None:
+    clients = Clients(encrypted)
+    clients.sqs.create_queue(QueueName=name, Attributes=KMS)
+    clients.sqs.set_queue_attributes(QueueUrl=name, Attributes={SSE: "true"})
+    assert clients.attributes(name) == {SSE: "true"}
+    both = KMS | {SSE: "true"}
+    assert refused(clients.sqs.set_queue_attributes, QueueUrl=name, Attributes=both)[0] == (
+        "InvalidAttributeName")
+
+
+def test_encryption_is_stopped(encrypted: Broker, name: str) -> None:
+    clients = Clients(encrypted)
+    clients.create(name)
+    key = {"KeyType": "CUSTOMER_MANAGED_CMK", "KeyARN": "arn:aws:kms:eu-west-1:000000000000:key/1"}
+    clients.request(name)
+    clients.firehose.start_delivery_stream_encryption(
+        DeliveryStreamName=name, DeliveryStreamEncryptionConfigurationInput=key)
+    described = clients.firehose.describe_delivery_stream(DeliveryStreamName=name)
+    assert described["DeliveryStreamDescription"]["DeliveryStreamEncryptionConfiguration"] == (
+        key | {"Status": "ENABLED"})
+    clients.withdraw(name)
+    assert clients.shown(name) == NOT_REQUESTED
+
+
 def test_required_encryption_needs_https_and_a_signature(encrypted: Broker, name: str) -> None:
     http, https = Clients(encrypted), Clients(encrypted, "awss")
     http.create(name)
@@ -192,54 +226,138 @@ def test_required_encryption_needs_https_and_a_signature(encrypted: Broker, name
     assert unsigned.value.code == 403 and b"<Code>InvalidSecurity<" in unsigned.value.read()
 
 
-@pytest.mark.single_node("needs a broker without encryption at rest")
-def test_a_plain_broker_warns_and_then_refuses(tmp_path: Path, name: str) -> None:
+def requesting(broker: Broker, name: str) -> dict[str, Any]:
+    """The definitions of the resources `name`."""
+    definitions = api(broker, "GET", "definitions")[1]
+    return {section: [one for one in definitions[section] if one["name"] == name]
+            for section in ["queues", "topics", "data_streams", "delivery_streams"]}
+
+
+@pytest.fixture
+def definitions(encrypted: Broker, name: str) -> dict[str, Any]:
+    """Resources that request encryption, as an encrypted broker exports them."""
+    clients = Clients(encrypted)
+    clients.create(name)
+    clients.request(name)
+    exported = requesting(encrypted, name)
+    exported["data_streams"][0] |= {"shards": None, "shard_count": 1}
+    return exported
+
+
+@PLAIN_BROKER
+def test_a_plain_broker_refuses_new_requests(tmp_path: Path, name: str) -> None:
     with Broker(tmp_path / "data", FIREHOSE) as broker:
-        clients, new = Clients(broker), "new"
-        clients.create(name)
-        assert clients.attributes(name) == {SSE: "false"} and findings(broker, name) == 0
-        clients.request(name)
-        clients.sns.tag_resource(ResourceArn=topic(name), Tags=[{"Key": "a", "Value": "b"}])
-        clients.request(name)
-        assert (clients.shown(name), clients.claims(name)) == (REQUESTED, PLAIN)
-        eventually(lambda: findings(broker, name) == 4, 60)
-        definitions = api(broker, "GET", "definitions")[1]
-        assert broker.stop() == 0
-        assert warnings(broker, name) == SERVICES
-
-        # What exists can still be declared, also at the start.
-        (tmp_path / "definitions.json").write_text(json.dumps(definitions))
-        broker.settings |= REQUIRED | {"definitions.file": tmp_path / "definitions.json"}
-        broker.start()
         clients = Clients(broker)
-        assert api(broker, "POST", "definitions", definitions)[0] == 204
-        clients.request(name)
-        clients.sqs.create_queue(QueueName=name, Attributes=KMS)
-        assert findings(broker, name) == 4
-        clients.sqs.delete_queue(QueueUrl=name)
-        clients.kinesis.stop_stream_encryption(StreamName=name, EncryptionType="KMS", KeyId=KEY)
-
-        clients.create(new)
-        errors = [refused(request) for request in clients.requests(new)] + [
+        clients.create(name)
+        errors = [refused(request) for request in clients.requests(name)] + [
             refused(clients.sqs.create_queue, QueueName="b", Attributes={SSE: "true"}),
+            refused(clients.sqs.create_queue, QueueName=name, Attributes={SSE: "true"}),
             refused(clients.sns.create_topic, Name="b", Attributes=KMS),
             refused(clients.firehose.create_delivery_stream, DeliveryStreamName="b",
                     ExtendedS3DestinationConfiguration=QUIET,
                     DeliveryStreamEncryptionConfigurationInput={"KeyType": "AWS_OWNED_CMK"}),
         ]
         sqs, sns, other = "InvalidAttributeValue", "InvalidParameter", "InvalidArgumentException"
-        assert [code for code, _ in errors] == [sqs, sns, other, other, sqs, sns, other]
-        assert all("Configure a master key" in message for _, message in errors)
-        assert clients.shown(new) == NOT_REQUESTED
-        with pytest.raises(urllib.error.HTTPError) as error:
-            api(broker, "PUT", "queues/%2F/b", {"durable": True, "attributes": KMS})
-        assert error.value.code == 400 and b"aws.require_encryption" in error.value.read()
+        assert [code for code, _ in errors] == [sqs, sns, other, other, sqs, sqs, sns, other]
+        assert all("encryption.key_file" in message and "sqs_managed_sse_enabled" in message
+                   for _, message in errors)
+        for path in "queues/%2F/b", f"queues/%2F/{name}/settings", "topics/%2F/b":
+            with pytest.raises(urllib.error.HTTPError) as error:
+                api(broker, "PUT", path, {"attributes": KMS})
+            assert error.value.code == 400 and b"Configure a master key" in error.value.read()
+        assert (clients.shown(name), clients.attributes(name)) == (NOT_REQUESTED, {SSE: "false"})
+        assert findings(broker, name) == 0
+        clients.sqs.create_queue(QueueName="b", Attributes={SSE: "false"})
 
-        sections = ["queues", "topics", "data_streams", "delivery_streams"]
-        entries = {section: [one | {"name": new if section == "data_streams" else "b"}
-                             for one in definitions[section] if one["name"] == name]
-                   for section in sections}
-        entries["data_streams"][0]["shards"] = None
-        left_out = api(broker, "POST", "definitions", entries)[1]["left_out"]
+
+@PLAIN_BROKER
+def test_restored_resources_work_and_report_the_truth(
+    tmp_path: Path, name: str, definitions: dict[str, Any]
+) -> None:
+    with Broker(tmp_path / "data", FIREHOSE) as broker:
+        clients = Clients(broker)
+        assert api(broker, "POST", "definitions", definitions)[0] == 204
+        assert (clients.shown(name), clients.claims(name)) == (NOT_REQUESTED, PLAIN)
+        assert clients.attributes(name) == {SSE: "false"}
+        assert "KmsMasterKeyId" not in api(broker, "GET", f"topics/%2F/{name}")[1]["attributes"]
+        eventually(lambda: findings(broker, name) == 4, 60)
+        assert sorted(warnings(broker, name)) == sorted(SERVICES)
+
+        # Applications repeat their declarations, and other changes keep the request.
+        clients.request(name)
+        clients.sqs.create_queue(QueueName=name, Attributes=KMS)
+        clients.sns.create_topic(Name=name, Attributes=KMS)
+        clients.sns.tag_resource(ResourceArn=topic(name), Tags=[{"Key": "a", "Value": "b"}])
+        for write in clients.writes(name):
+            write()
+        assert bodies(clients.sqs.receive_message(QueueUrl=name)) == ["a"]
+        another = {"KmsMasterKeyId": "another"}
+        assert "master key" in refused(clients.sqs.set_queue_attributes, QueueUrl=name, Attributes=another)[1]
+
+        # No HTTPS is needed.
+        broker.settings |= write_keys(tmp_path / "key")
+        clients = Clients(broker.restart())
+        assert (clients.shown(name), clients.claims(name)) == (REQUESTED, ENCRYPTED)
+        assert findings(broker, name) == 0
+
+
+@PLAIN_BROKER
+def test_required_encryption_refuses_imports_but_not_an_undo(
+    tmp_path: Path, name: str, definitions: dict[str, Any]
+) -> None:
+    def deletions() -> list[int]:
+        entries = api(broker, "GET", "activity")[1]
+        return [one["id"] for one in entries if one["can_undo"] and name in str(one)]
+
+    with Broker(tmp_path / "data", FIREHOSE) as broker:
+        api(broker, "POST", "definitions", definitions)
+        broker.settings |= REQUIRED
+        clients = Clients(broker.restart())
+        assert api(broker, "POST", "definitions", definitions)[0] == 204
+        others = {section: [one | {"name": "b"}] for section, [one] in definitions.items()}
+        left_out = api(broker, "POST", "definitions", others)[1]["left_out"]
         assert ["aws.require_encryption" in one["reason"] for one in left_out] == [True] * 4, left_out
-        eventually(lambda: findings(broker, name) == 2, 60)
+
+        api(broker, "DELETE", f"queues/%2F/{name}")
+        eventually(deletions)
+        api(broker, "POST", f"activity/{deletions()[0]}/undo")
+        assert requesting(broker, name)["queues"] == definitions["queues"]
+        clients.withdraw(name)
+        eventually(lambda: findings(broker, name) == 0, 60)
+
+
+@PLAIN_BROKER
+def test_test_mode_returns_what_was_requested(tmp_path: Path, name: str) -> None:
+    with Broker(tmp_path / "data", FIREHOSE | {"aws.test_mode": "true"}) as broker:
+        clients = Clients(broker)
+        clients.create(name)
+        assert clients.attributes(name) == {SSE: "false"}
+        clients.request(name)
+        assert (clients.shown(name), clients.claims(name)) == (REQUESTED, PLAIN)
+        clients.sqs.create_queue(QueueName="b", Attributes={SSE: "true"})
+        assert clients.attributes("b") == {SSE: "true"}
+
+
+def test_a_cluster_is_encrypted_once_every_node_is(tmp_path: Path, name: str) -> None:
+    def refusal() -> str:
+        return str(refused(clients.requests(name)[0])[1])
+
+    key = write_keys(tmp_path / "key")
+    settings = SHARED_SECRET | FIREHOSE | {"cluster.election_timeout": "3s"}
+    with Cluster(tmp_path, settings, own_settings={1: key, 2: key}) as cluster:
+        wait_for_sqs(cluster)
+        plain = cluster.nodes[3]
+        leader = cluster.transfer(1)
+        clients = Clients(cluster.nodes[2])
+        clients.create(name)
+        eventually(lambda: clients.attributes(name) == {SSE: "false"}, 60)
+        assert "node 3 does not encrypt" in refusal()
+
+        # Its disk has the data, also while it is down.
+        plain.stop()
+        assert "node 3 does not encrypt" in refusal()
+        plain.settings |= key
+        plain.start()
+        eventually(lambda: clients.attributes(name) == {SSE: "true"}, 60)
+        clients.request(name)
+        assert (clients.shown(name), findings(leader, name)) == (REQUESTED, 0)

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from helpers import eventually
 from wire import REGION, bodies, connect, refused
 
 pytestmark = pytest.mark.sqs_query
@@ -84,18 +83,6 @@ def test_attributes_of_the_wrong_type_of_queue_are_refused(sqs, name, queue, fif
                    Attributes={"DeduplicationScope": "queue"})
     assert told == ("InvalidAttributeName",
                     "You can specify the DeduplicationScope only when FifoQueue is set to true.")
-
-
-def test_one_encryption_ends_the_other(sqs, queue):
-    sqs.set_queue_attributes(QueueUrl=queue, Attributes={"KmsMasterKeyId": "key"})
-    names = ["KmsMasterKeyId", "SqsManagedSseEnabled"]
-    assert attributes(sqs, queue, *names) == {"KmsMasterKeyId": "key",
-                                              "SqsManagedSseEnabled": "false"}
-    sqs.set_queue_attributes(QueueUrl=queue, Attributes={"SqsManagedSseEnabled": "true"})
-    assert attributes(sqs, queue, *names) == {"SqsManagedSseEnabled": "true"}
-    both = {"KmsMasterKeyId": "key", "SqsManagedSseEnabled": "true"}
-    assert refused(sqs.set_queue_attributes, QueueUrl=queue, Attributes=both)[0] == (
-        "InvalidAttributeName")
 
 
 def test_policies_are_kept_unless_they_cannot_be_enforced(sqs, queue):
@@ -204,7 +191,7 @@ def test_an_apply_of_terraform_plans_no_change(sqs, name, queue):
     set_by_user = {
         "DelaySeconds": "90", "MaximumMessageSize": "2048", "MessageRetentionPeriod": "86400",
         "ReceiveMessageWaitTimeSeconds": "10", "VisibilityTimeout": "30", "RedrivePolicy": policy,
-        "SqsManagedSseEnabled": "true"}
+        "SqsManagedSseEnabled": "false"}
     made = sqs.create_queue(QueueName=f"{name}-b", Attributes=set_by_user)["QueueUrl"]
     shown = attributes(sqs, made)
     assert json.loads(shown.pop("RedrivePolicy")) == json.loads(set_by_user.pop("RedrivePolicy"))
@@ -216,15 +203,3 @@ def test_who_am_i(url):
     identity = sts.get_caller_identity()
     assert (identity["Account"], identity["UserId"]) == ("000000000000", "guest")
     assert identity["Arn"] == "arn:aws:iam::000000000000:user/guest"
-
-
-@pytest.mark.single_node("needs a broker without encryption at rest")
-def test_encryption_is_not_claimed_by_default(broker, sqs, name, queue):
-    def warnings():
-        return [line for line in broker.log().splitlines() if name in line and "unencrypted" in line]
-
-    assert attributes(sqs, queue)["SqsManagedSseEnabled"] == "false"
-    requested = {"SqsManagedSseEnabled": "true"}
-    assert sqs.create_queue(QueueName=name, Attributes=requested)["QueueUrl"] == queue
-    sqs.set_queue_attributes(QueueUrl=queue, Attributes=requested)
-    eventually(warnings)
