@@ -185,7 +185,7 @@ pub struct Stats {
 
 /// The running broker. Clones share it.
 #[derive(Clone)]
-pub struct Broker(Arc<Inner>);
+pub struct Broker(pub(crate) Arc<Inner>);
 
 /// The hook for a failure of the log or its disk. It is called only once.
 pub(crate) struct OnFailure {
@@ -266,6 +266,7 @@ pub(crate) struct Inner {
     leads: watch::Receiver<bool>,
     formats: watch::Receiver<Formats>,
     settings: watch::Receiver<Settings>,
+    pub(crate) secret_keys: OnceLock<Arc<dyn crate::secrets::SecretKeys>>,
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     clocks: Arc<Clocks>,

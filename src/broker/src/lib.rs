@@ -66,6 +66,7 @@ mod rounds;
 pub mod salvage;
 mod scheduler;
 mod scrub;
+pub mod secrets;
 mod space;
 mod stored_ledger;
 mod stream;

@@ -22,6 +22,7 @@ use crate::users::Users;
 
 /// The bridges of `broker`, which `api` manages from now on. They do not run yet.
 pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api) -> Arc<Bridges> {
+    broker.set_secret_keys(Arc::new(users.access_keys.ring().clone()));
     let owners = SessionOwners::new(config, users);
     let mqtt = MqttRules {
         sessions: mqtt_settings(config, broker.encodings()),
@@ -72,6 +73,10 @@ impl isthmus_admin::Bridges for Managed {
 
     fn ends_remote_subscription(&self, bridge: (&str, &str)) -> bool {
         self.0.ends_remote_subscription(bridge)
+    }
+
+    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
+        self.0.renew_secrets()
     }
 
     fn summaries(&self) -> Vec<BridgeStatus> {

@@ -17,7 +17,7 @@ SMALL = {
     "storage.checkpoint_after_bytes": "1 MiB",
     "storage.body_cache_bytes": "8 MiB",
 }
-KINDS = ("body", "record", "header", "queue", "stream", "exchange", "user", "password")
+KINDS = ("body", "record", "header", "queue", "stream", "exchange", "user", "login")
 MARKERS = {kind: f"marker-of-the-{kind}" for kind in KINDS}
 DESTINATIONS = [(MARKERS["stream"], "record"), (MARKERS["queue"], "body")]
 MESSAGES, BODY_BYTES = 60, 40_000
@@ -40,7 +40,7 @@ def store_markers(broker):
     user = {"password": "secret", "tags": ""}
     assert ask(broker, "PUT", f"users/{MARKERS['user']}", user).status == 201
     # Nothing listens there, so the bridge only retries.
-    uri = f"amqp://bridge:{MARKERS['password']}@127.0.0.1:{PORTS.take(1)[0]}"
+    uri = f"amqp://{MARKERS['login']}:password@127.0.0.1:{PORTS.take(1)[0]}"
     bridge = {"value": {"src-queue": "outgoing", "dest-uri": uri, "dest-queue": "incoming"}}
     assert ask(broker, "PUT", "parameters/shovel/%2F/bridge", bridge).status == 201
     properties = pika.BasicProperties(delivery_mode=2, headers={"h": MARKERS["header"]})

@@ -75,7 +75,7 @@ def test_existing_data_is_encrypted_and_decrypted_again(tmp_path, key):
         found = markers_in(broker.data_dir)
         assert set(found) == set(markers_in(plain_backup)) == set(KINDS)
         assert found["body"] >= {".pag", ".seg"} and ".pag" in found["record"]
-        assert ".ckp" in found["user"] & found["password"]
+        assert ".ckp" in found["user"] & found["login"]
 
         broker.settings |= key
         [node] = wait_for_states(broker.start(), "encrypted")

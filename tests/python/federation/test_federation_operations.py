@@ -186,7 +186,8 @@ def test_an_imported_upstream_is_paused_until_it_is_resumed(pair, tmp_path):
     down.wait_links(1)
 
     exported = down.api("GET", "definitions/{vhost}")
-    assert [one["value"] for one in exported["parameters"]] == [upstream["value"], listed["value"]]
+    masked = {"uri": up.uri().replace(":guest@", ":********@")}
+    assert [one["value"] for one in exported["parameters"]] == [masked, listed["value"]]
     assert not (down.api("POST", "definitions/{vhost}", exported) or {}).get("left_out")
     assert [one["paused"] for one in down.api("GET", "mesh")["upstreams"]] == [False]
 

@@ -229,6 +229,19 @@ def test_a_rotated_password_is_a_difference(own_isthmus, tmp_path) -> None:
     assert "password_hash" in cli(f"definitions import {file} --dry-run")
 
 
+def test_a_plain_password_is_compared(own_isthmus) -> None:
+    def changed(password: str) -> list[str]:
+        document = {"users": [{"name": "app", "password": password}]}
+        found = api(own_isthmus, "POST", "definitions-preview", document)[1]["differences"]
+        assert password not in str(found)
+        return [value["field"] for one in found for value in one["values"]]
+
+    api(own_isthmus, "PUT", "users/app", {"password_hash": "", "tags": ""})
+    assert changed("first phrase") == ["password"]
+    api(own_isthmus, "PUT", "users/app", {"password": "first phrase", "tags": ""})
+    assert (changed("first phrase"), changed("second phrase")) == ([], ["password"])
+
+
 def test_a_preview_shows_every_omitted_field_that_an_import_resets(own_isthmus) -> None:
     def export() -> dict:
         return api(own_isthmus, "GET", "definitions")[1]

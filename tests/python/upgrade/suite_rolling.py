@@ -142,6 +142,34 @@ def test_a_mixed_cluster_puts_non_durable_queues_into_the_trash(cluster):
     assert formats(cluster) == {OLD_FORMAT}
 
 
+def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
+    def upgrade(node):
+        assert node.stop() == 0, node.log()
+        node.program = None
+        cluster.heal()
+
+    *standbys, old_leader = leader_last(cluster)
+    uri, path = old_leader.admin.uri(), "parameters/shovel/%2F/{}".format
+    old_leader.admin.bridge("old", src_queue="a", dest_uri=uri, dest_queue="b")
+    upgrade(standbys[0])
+    upgraded = cluster.transfer(standbys[0].number).admin
+    upgraded.bridge("new", src_queue="c", dest_uri=uri, dest_queue="d")
+    assert ":guest@" not in str(upgraded.api("GET", "parameters"))
+    cluster.transfer(old_leader.number)
+    assert old_leader.admin.api("GET", path("new"))["value"]["dest-uri"] == uri
+    for node in standbys[1], old_leader:
+        upgrade(node)
+    until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
+    leader = cluster.leader()
+    # Only an encrypted definition has the mask.
+    until(lambda: sum(it.read_bytes().count(b":********@") for it in leader.data_dir.glob("log-*")) >= 2)
+    for name, source, target in ("old", "a", "b"), ("new", "c", "d"):
+        assert leader.admin.api("GET", path(name))["value"]["dest-uri"] == uri
+        leader.admin.act(name, "restart")
+        leader.admin.publish(source, [b"m"])
+        assert leader.admin.bodies(target, 1) == [b"m"]
+
+
 def test_confirmed_messages_without_a_mode_cross_a_mixed_mesh(tmp_path):
     mesh = Mesh(tmp_path, ["old", "new"], exchanges=r"^amq\.topic$")
     mesh["old"].program = release_binary()

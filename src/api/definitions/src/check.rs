@@ -13,7 +13,7 @@ use isthmus_model::{
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::left_out::{CORRECT, refused};
+use crate::left_out::{ADD_SECRETS, CORRECT, refused};
 use crate::objects::queue::{self, QueueBody};
 use crate::objects::{binding, exchange, parameter, permission, policy, query, user, vhost};
 use crate::ownership::RESERVED_ACTION;
@@ -37,6 +37,7 @@ pub(crate) struct Existing {
     pub(crate) directory: Arc<Directory>,
     pub(crate) topic_permissions: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
+    /// With their secrets.
     pub(crate) parameters: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) hashing: Hashing,
     /// Names that new users cannot have, with the reasons.
@@ -545,7 +546,13 @@ impl Checker {
                     let set = |table| ManageOp::Set { key, value: Some(Arc::new(table)) };
                     return Ok(table.map(set).map(Change::Manage));
                 }
-                let is_same = before.is_some_and(|table| parameter::value_of(table) == value);
+                let stored = before.map(|table| parameter::value_of(table));
+                let value =
+                    parameter::completed(component, value, stored.clone().unwrap_or_default())
+                        .map_err(|why| {
+                            LeftOut::new(SECTION, entry, LeftOutCode::Invalid, why, ADD_SECRETS)
+                        })?;
+                let is_same = stored.as_ref() == Some(&value);
                 let is_link =
                     component == parameter::BRIDGE_COMPONENT || parameter::is_federation(component);
                 let is_edit = is_link && before.is_some_and(|it| parameter::owner(it).is_some());

@@ -8,12 +8,12 @@ use isthmus_api::definitions::{identity, sections};
 use isthmus_api::previews::{
     ConversionAction, Difference, DifferenceKind, ImportConversion, ImportPreview, ValueChange,
 };
-use isthmus_auth::PasswordHash;
+use isthmus_auth::{HashMemory, Hashing, PasswordHash};
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
 use crate::lockouts::Lockouts;
-use crate::objects::query;
+use crate::objects::{parameter, query};
 use crate::preview::accepted_policy;
 use crate::{Action, Definitions, Document, Error, Notice, Plan, RESERVED_PREFIX, unsupported};
 
@@ -118,15 +118,56 @@ fn password_hash(user: &Object) -> Option<PasswordHash> {
     PasswordHash::read(user.get("password_hash")?.as_str()?, algorithm).ok()
 }
 
-fn changed_values(section: &str, mut old: Object, mut new: Object) -> Vec<ValueChange> {
-    if let (Some(before), Some(after)) = (password_hash(&old), password_hash(&new)) {
-        // The broker replaces an imported hash at the next login.
-        let is_rehashed =
-            matches!((&before, &after), (PasswordHash::Argon2id(_), PasswordHash::Imported(_)));
-        if is_rehashed || before == after {
-            new.remove("password_hash");
+/// Compares the passwords of a document's users with those of the broker.
+struct Passwords {
+    hashing: Hashing,
+    memory: HashMemory,
+    /// The users whose hashes cannot be compared.
+    unchecked: Vec<String>,
+}
+
+impl Passwords {
+    /// Leaves both users with fields that are equal unless the password changes.
+    fn compare(&mut self, old: &mut Object, new: &mut Object) {
+        let Some(before) = password_hash(old) else { return };
+        if let Some(plain) = new.get("password").and_then(Value::as_str).filter(|it| !it.is_empty())
+        {
+            if self.hashing.verify(plain.as_bytes(), Some(&before), &mut self.memory).is_err() {
+                old.insert("password".to_owned(), "".into());
+            }
+        } else if let Some(after) = password_hash(new) {
+            // The broker replaces an imported hash at the next login.
+            let is_rehashed =
+                matches!((&before, &after), (PasswordHash::Argon2id(_), PasswordHash::Imported(_)));
+            if is_rehashed {
+                self.unchecked.extend(new.get("name").and_then(Value::as_str).map(str::to_owned));
+            }
+            if is_rehashed || before == after {
+                new.remove("password_hash");
+            }
+            new.remove("hashing_algorithm");
         }
-        new.remove("hashing_algorithm");
+    }
+}
+
+/// A mask is no difference if the import would keep the secret.
+fn add_kept_secrets(old: &Object, new: &mut Object) -> Option<()> {
+    let [before, value] = [old, &*new].map(|it| it.get(parameter::VALUE).cloned());
+    let value = parameter::completed(new.get("component")?.as_str()?, value?, before?).ok()?;
+    new.insert(parameter::VALUE.to_owned(), value);
+    Some(())
+}
+
+fn changed_values(
+    section: &str,
+    mut old: Object,
+    mut new: Object,
+    passwords: &mut Passwords,
+) -> Vec<ValueChange> {
+    if section == "users" {
+        passwords.compare(&mut old, &mut new);
+    } else if section == "parameters" {
+        add_kept_secrets(&old, &mut new);
     }
     old.retain(|field, _| new.contains_key(field));
     new.retain(|field, _| old.contains_key(field));
@@ -142,7 +183,12 @@ fn changed_values(section: &str, mut old: Object, mut new: Object) -> Vec<ValueC
 }
 
 /// Only the sections that the document has are compared.
-fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> Vec<Difference> {
+fn differences(
+    document: &Document,
+    export: &Document,
+    vhost: Option<&str>,
+    passwords: &mut Passwords,
+) -> Vec<Difference> {
     let mut all = Vec::new();
     for section in sections().filter(|section| document.0.contains_key(*section)) {
         let mut existing = by_identity(export, section, vhost);
@@ -154,7 +200,7 @@ fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> V
                 add(DifferenceKind::Missing, id, Vec::new());
                 continue;
             };
-            match changed_values(section, old, new) {
+            match changed_values(section, old, new, passwords) {
                 values if values.is_empty() => {}
                 values if matches!(section, "queues" | "exchanges") => {
                     add(DifferenceKind::Conflict, id, values);
@@ -165,17 +211,6 @@ fn differences(document: &Document, export: &Document, vhost: Option<&str>) -> V
         existing.into_values().for_each(|(id, _)| add(DifferenceKind::Extra, id, Vec::new()));
     }
     all
-}
-
-impl Document {
-    /// Whether it has passwords in plain text, or hashes that the broker replaces at the next login.
-    pub fn has_foreign_passwords(&self) -> bool {
-        let mut users = self.section("users").iter().filter_map(Value::as_object);
-        users.any(|user| match password_hash(user) {
-            Some(hash) => matches!(hash, PasswordHash::Imported(_)),
-            None => user.get("password").is_some_and(Value::is_string),
-        })
-    }
 }
 
 fn shown_conversion(Notice { action, object, detail }: Notice) -> ImportConversion {
@@ -200,15 +235,19 @@ impl Definitions {
         Box::pin(async move {
             let original = document.0.get("original_vhost_name").and_then(Value::as_str);
             let only = vhost.clone().or(original.map(str::to_owned));
-            let export = match &only {
+            let mut export = match &only {
                 Some(vhost) => self.export_vhost(vhost).await?,
                 None => self.export("").await?,
             };
+            self.add_secrets(&mut export);
+            let hashing = self.hashing.clone();
             let comparing = blocking(move || {
-                let differences = differences(&document, &export, only.as_deref());
-                (differences, document.unknown_fields(), document)
+                let mut passwords =
+                    Passwords { hashing, memory: HashMemory::default(), unchecked: Vec::new() };
+                let differences = differences(&document, &export, only.as_deref(), &mut passwords);
+                (differences, passwords.unchecked, document.unknown_fields(), document)
             });
-            let (differences, unknown_fields, document) = comparing.await?;
+            let (differences, unchecked_passwords, unknown_fields, document) = comparing.await?;
             let Plan { settings, mut left_out, conversions, guard, .. } =
                 self.plan(document, vhost).await?;
             let (_, stored) = self.snapshot().await?;
@@ -225,6 +264,7 @@ impl Definitions {
                 left_out,
                 unknown_fields,
                 conversions: conversions.into_iter().map(shown_conversion).collect(),
+                unchecked_passwords,
                 removed_passwords: lockouts.removed_passwords,
                 removes_last_administrator: lockouts.removes_last_administrator,
                 effects: self.policy_effects(policies).await?,

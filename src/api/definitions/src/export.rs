@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_broker::{Settings, Topology};
+use isthmus_broker::{Settings, Topology, secrets};
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
 use isthmus_model::{
-    BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, VHOST_QUEUE_TYPE, json,
+    BindingDef, Destination, Lifetime, QueueDef, SettingKey, SettingKind, Table, VHOST_QUEUE_TYPE,
+    json,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 pub(crate) const SLICE: usize = 1_000;
 
 impl Definitions {
-    /// Exports the whole broker. The document names `version` as the broker's release.
+    /// Exports the whole broker, without secrets. The document names `version` as the broker's release.
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
@@ -53,6 +54,28 @@ impl Definitions {
             aws::export(self, Some(vhost.to_owned()), &mut document).await?;
             Ok(document)
         })
+    }
+
+    /// Adds the passwords and keys of bridges and upstreams to an export. Returns the names of those
+    /// whose secrets the key ring cannot decrypt.
+    pub fn add_secrets(&self, export: &mut Document) -> Vec<String> {
+        let (settings, mut unreadable) = (self.broker.settings().borrow().clone(), Vec::new());
+        for entry in
+            export.0.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten()
+        {
+            let [vhost, component, name] = ["vhost", "component", "name"]
+                .map(|field| entry[field].as_str().unwrap_or_default());
+            let key = SettingKey::parameter(vhost, component, name);
+            let stored = settings.get(&key).filter(|_| secrets::is_in_component(component));
+            let Some(table) = stored.map(|table| self.broker.open_secrets(&key, table)) else {
+                continue;
+            };
+            if table.get(parameter::VALUE).and_then(secrets::missing).is_some() {
+                unreadable.push(format!("{component} '{name}' in vhost '{vhost}'"));
+            }
+            entry[parameter::VALUE] = parameter::value_of(&table);
+        }
+        unreadable
     }
 
     /// Both are persistent structures, so the copy does not hold up the broker.

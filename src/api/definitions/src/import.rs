@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_model::SettingKind;
+use isthmus_contract::ManageOp;
+use isthmus_model::{SettingKind, Table};
 
 use crate::check::{Existing, check};
 use crate::definitions::blocking;
@@ -34,7 +35,23 @@ impl Definitions {
             let mut existing = self.existing(reserved).await?;
             // So that the document can give a query back to its owner.
             existing.parameters.extend(disowned.iter().cloned());
-            let plan = blocking(move || check(document, vhost.as_deref(), existing)).await?;
+            let broker = self.broker.clone();
+            let plan = blocking(move || {
+                for (key, table) in &mut existing.parameters {
+                    *table = broker.open_secrets(key, table);
+                }
+                let mut plan = check(document, vhost.as_deref(), existing);
+                for job in plan.settings.iter_mut().flatten() {
+                    if let Change::Manage(ManageOp::Set { key, value: Some(table) }) =
+                        &mut job.change
+                        && key.kind == SettingKind::ComponentParameter
+                    {
+                        *table = Arc::new(broker.seal_secrets(key, Table::clone(table)));
+                    }
+                }
+                plan
+            })
+            .await?;
             Ok(Plan { guard: Some(guard), disowned, ..plan })
         })
     }

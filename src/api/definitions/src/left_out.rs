@@ -7,6 +7,9 @@ use serde_json::Value;
 /// What to do about most mistakes.
 pub(crate) const CORRECT: &str = "fix it in the definitions and import them again";
 
+/// What to do about a bridge or upstream that was exported without its secrets.
+pub(crate) const ADD_SECRETS: &str = "write it into the definitions, or export them with `isthmus definitions export --with-secrets`";
+
 /// An object that the broker refused.
 pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
     let reason = error.to_string();

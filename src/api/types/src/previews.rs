@@ -200,6 +200,10 @@ pub struct ImportPreview {
     /// effect now.
     #[serde(default)]
     pub conversions: Vec<ImportConversion>,
+    /// The users whose password it would set, and which cannot be compared, because the broker has
+    /// replaced their imported hash.
+    #[serde(default)]
+    pub unchecked_passwords: Vec<String>,
     /// The users whose password it would remove.
     pub removed_passwords: Vec<String>,
     /// Whether it would leave no local administrator with a password.

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
+use isthmus_broker::secrets::SecretKeys;
 use isthmus_model::{SettingKey, SettingKind, Table, Value, unix_ms};
 use thiserror::Error;
 
@@ -320,6 +321,27 @@ impl KeyRing {
         let sealing = sealing_key(&self.0.secrets[0]);
         let keys = keys.map(|key| key.write(&sealing)).collect::<Result<_, _>>()?;
         Ok(Table(vec![("keys".to_owned(), Value::List(keys))]))
+    }
+}
+
+/// The purpose of the keys that encrypt the secrets of bridges, upstreams and migrations.
+const LINK_SECRETS: &str = "link secrets";
+
+impl SecretKeys for KeyRing {
+    fn is_shared(&self) -> bool {
+        self.must_be_shared().is_ok()
+    }
+
+    fn encrypt(&self, context: &str, plain: &[u8]) -> Option<Vec<u8>> {
+        self.seal(LINK_SECRETS, context, plain).ok()
+    }
+
+    fn decrypt(&self, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        self.open(LINK_SECRETS, context, sealed)
+    }
+
+    fn is_newest(&self, sealed: &[u8]) -> bool {
+        sealed.first() == Some(&self.newest(LINK_SECRETS).0)
     }
 }
 

@@ -331,6 +331,7 @@ impl Assembly {
             driver,
             connections,
             next_session: AtomicU64::new(1),
+            secret_keys: std::sync::OnceLock::new(),
             log_syncs,
             monitors: self.monitors,
             longest_look_ns: Arc::default(),

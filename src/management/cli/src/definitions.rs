@@ -42,6 +42,9 @@ enum DefinitionsCommand {
     Export {
         /// The file
         file: Option<PathBuf>,
+        /// Include the passwords and keys of bridges and upstreams, which another broker needs
+        #[arg(long)]
+        with_secrets: bool,
     },
     /// Import a file that Isthmus or RabbitMQ has exported
     Import {
@@ -60,16 +63,23 @@ enum DefinitionsCommand {
     },
 }
 
-const UNCHECKED_PASSWORDS: &str = "note: passwords are not compared if they are in plain text, or the \
-                                   broker has rehashed them; an import sets them";
+fn unchecked_passwords(preview: &ImportPreview) -> Option<String> {
+    let count = preview.unchecked_passwords.len() as u64;
+    (count > 0).then(|| {
+        let users = counted(count, "user");
+        format!("note: the passwords of {users} are not compared, because the broker has rehashed them; an import sets them")
+    })
+}
 
 pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref();
     match &args.command {
-        DefinitionsCommand::Export { file } => export(broker, vhost, file.as_deref())?,
+        DefinitionsCommand::Export { file, with_secrets } => {
+            export(broker, vhost, file.as_deref(), *with_secrets)?
+        }
         DefinitionsCommand::Diff { file } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
-            let has_unchecked = parse(file, &content)?.has_foreign_passwords();
+            parse(file, &content)?;
             let preview = preview(broker, vhost, content)?;
             let is_section =
                 |it: &&LeftOut| it.object.is_empty() && it.code == LeftOutCode::Invalid;
@@ -84,8 +94,8 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
             broker.show(&preview, &text);
             preview.conversions.iter().for_each(|one| complain(&converted(one)));
             preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
-            if has_unchecked {
-                complain(&UNCHECKED_PASSWORDS);
+            if let Some(note) = unchecked_passwords(&preview) {
+                complain(&note);
             }
             if !lines.is_empty() {
                 return Err(ManageError::Drift(file.display().to_string()));
@@ -98,9 +108,6 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
                 Err(ManageError::File { path: file.display().to_string(), what })
             };
             let document = parse(file, &content)?;
-            if review.dry_run && document.has_foreign_passwords() {
-                complain(&UNCHECKED_PASSWORDS);
-            }
             let unknown = document.unknown_fields();
             unknown.iter().for_each(|one| complain(&ignored(one)));
             if *strict && !unknown.is_empty() {
@@ -188,6 +195,7 @@ fn summarize(preview: &ImportPreview) -> Summary {
     });
     summary.details.splice(..0, imported.map(describe).chain(left_out));
     summary.lines.extend(preview.conversions.iter().map(converted));
+    summary.lines.extend(unchecked_passwords(preview));
     let removed = &preview.removed_passwords;
     if !removed.is_empty() {
         let users = counted(removed.len() as u64, "user");
@@ -213,8 +221,10 @@ pub(super) fn export(
     broker: &Broker,
     vhost: Option<&str>,
     file: Option<&Path>,
+    with_secrets: bool,
 ) -> Result<(), ManageError> {
-    let path = list_path("/api/definitions", vhost);
+    let path =
+        list_path("/api/definitions", vhost) + if with_secrets { "?secrets=true" } else { "" };
     let text = format!("{:#}\n", broker.get::<IgnoredAny>(&path)?.json);
     match file {
         // It contains password hashes.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use isthmus_broker::secrets::MASK;
 use isthmus_model::{Table, Value};
 use isthmus_outbound::aws::CredentialSource;
 use serde::Deserialize;
@@ -11,6 +12,9 @@ use serde::Deserialize;
 use crate::definition::{Credentials, Definition, EndKinds, Password, Service, Spelling, Uri};
 use crate::message::matches_any;
 use crate::remote::Trust;
+
+const UNREADABLE: &str = "the stored password or key cannot be decrypted; give this node the key \
+                          ring's secret in auth.secret_file, or enter the password or key again";
 
 /// The bridge settings of the configuration file.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -307,6 +311,7 @@ impl Config {
         server: &Uri,
     ) -> Result<String, String> {
         match password {
+            Password::Written(text) if text == MASK => Err(UNREADABLE.to_owned()),
             Password::Written(text) => Ok(text.clone()),
             Password::Secret(name) => self
                 .secret(vhost, name, server)?

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::bridges::{BridgeEndTest, BridgeTestResult};
+use isthmus_broker::secrets::{self, Writer};
 use isthmus_broker::{Client, Environment, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
@@ -18,7 +19,7 @@ use crate::message::text_of;
 use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
 use crate::remote::Trust;
-use crate::stored::{Key, Mode, Owner, Plan, store};
+use crate::stored::{COMPONENT, Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
 use crate::transform::{self, Fate};
 use crate::{aws, local};
@@ -75,7 +76,7 @@ fn not_found(Key { vhost, name }: &Key) -> CommandError {
     CommandError::NotFound(format!("no bridge '{name}' in vhost '{vhost}'"))
 }
 
-/// A new running bridge of `user`.
+/// A new running bridge of `user`, who cannot read its secrets.
 fn plan_of(env: &Environment, user: &dyn User, value: Value) -> Result<Plan, CommandError> {
     let name = user.name().to_string();
     let owner = match Trust::of(user) {
@@ -90,6 +91,7 @@ fn plan_of(env: &Environment, user: &dyn User, value: Value) -> Result<Plan, Com
     Ok(Plan {
         value,
         owner,
+        writer: Writer::Nobody,
         mode: Mode::Running,
         since_ms: Some(env.now_ms()),
         remaining: None,
@@ -135,7 +137,7 @@ impl Bridges {
             let (old, restarts) = (self.shared.plan(key), matches!(action, Action::Restart));
             let new = self.decide(user, key, old.clone(), action).await?;
             if new != old {
-                store(operator, key, new.as_ref()).await?;
+                store(&self.shared.broker, operator, key, new.as_ref()).await?;
             }
             let existed = old.is_some();
             let is_replaced = |old: &Plan| new.as_ref().is_none_or(|new| new.value != old.value);
@@ -181,6 +183,39 @@ impl Bridges {
         Ok(())
     }
 
+    /// The bridge that `user` defines with `given`, whose masks stand for the secrets of `old`.
+    fn defined(
+        &self,
+        user: &dyn User,
+        given: &Value,
+        old: Option<&Plan>,
+    ) -> Result<Plan, CommandError> {
+        let value = secrets::completed(given, old.map(|old| &old.value));
+        let mut plan = plan_of(&self.shared.env, user, value.map_err(CommandError::Invalid)?)?;
+        // The broker writes the bridges of a move, with secrets that another user may have given.
+        if !plan.is_move() {
+            plan.writer = old.map_or(Writer::Nobody, |old| old.writer.clone()).after(user, given);
+        }
+        Ok(plan)
+    }
+
+    /// Encrypts the secrets of bridges and migrations with the newest key of the ring.
+    ///
+    /// # Errors
+    /// If this node no longer leads.
+    #[inline(never)]
+    pub fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
+        Box::pin(async move {
+            self.renew_migration_secrets().await?;
+            let _changing = self.shared.changing.lock().await;
+            self.renew_finished_secrets().await?;
+            let broker = &self.shared.broker;
+            broker
+                .renew_secrets(|key| matches!(key.component_and_name(), Some((COMPONENT, _))))
+                .await
+        })
+    }
+
     /// What is to be stored after `action`.
     async fn decide(
         &self,
@@ -205,9 +240,11 @@ impl Bridges {
                 return Err(CommandError::Precondition(text));
             }
             (Action::Define(value), old) => {
-                let new = plan_of(&self.shared.env, user, value)?;
+                let new = self.defined(user, &value, old.as_ref())?;
                 match old.filter(|old| old.owner != Owner::Nobody) {
-                    Some(old) if old.value == new.value && old.owner == new.owner => old,
+                    Some(old) if old.value == new.value && old.owner == new.owner => {
+                        Plan { writer: new.writer, ..old }
+                    }
                     Some(old) => Plan { mode: old.mode, resumed_after: old.resumed_after, ..new },
                     None => Plan { resumed_after: self.shared.restore_pause(), ..new },
                 }
@@ -304,7 +341,13 @@ impl Bridges {
         let key = Key::new(vhost, name);
         Box::pin(async move {
             let plan = match (value, self.shared.plan(&key)) {
-                (Some(value), _) | (None, Some(Plan { owner: Owner::Nobody, value, .. })) => {
+                (Some(value), old) => {
+                    if let Some(old) = old.as_ref().filter(|_| secrets::missing(&value).is_some()) {
+                        self.check_owner(user, &old.owner)?;
+                    }
+                    self.defined(user, &value, old.as_ref())?
+                }
+                (None, Some(Plan { owner: Owner::Nobody, value, .. })) => {
                     plan_of(&self.shared.env, user, value)?
                 }
                 (None, plan) => plan.ok_or_else(|| not_found(&key))?,

@@ -1,24 +1,26 @@
 //! Bridges among the broker's settings.
 //!
-//! A bridge is the parameter `shovel`. Its `value` stays exactly as it was written. Beside it are the
+//! A bridge is the parameter `shovel`. Its `value` stays as it was written, except that its secrets are
+//! encrypted. Beside it are the
 //! fields of this module, which the routes for parameters neither show nor accept. A bridge of the
 //! configuration file has those fields in a setting of the broker's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, RestorePause, Settings};
+use isthmus_broker::secrets::Writer;
+use isthmus_broker::{Broker, Client, RestorePause, Settings};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
 use crate::definition::migration;
 use crate::supervisor::Shared;
 
-const COMPONENT: &str = "shovel";
+pub(crate) const COMPONENT: &str = "shovel";
 
 /// The setting with the cluster's random id.
 const ORIGIN: &str = "bridges.origin";
 
-const VALUE: &str = "value";
+pub(crate) const VALUE: &str = "value";
 const OWNER: &str = "owner";
 const EXTERNAL_OWNER: &str = "external-owner";
 const HALT: &str = "halt";
@@ -83,6 +85,7 @@ impl Mode {
 pub(crate) struct Plan {
     pub(crate) value: Value,
     pub(crate) owner: Owner,
+    pub(crate) writer: Writer,
     pub(crate) mode: Mode,
     /// When this definition got its owner, in milliseconds since 1970.
     pub(crate) since_ms: Option<u64>,
@@ -109,6 +112,7 @@ impl Plan {
         Plan {
             value: configured.or(table.get(VALUE)).cloned().unwrap_or(Value::Null),
             owner,
+            writer: Writer::of(table),
             mode: MODES
                 .iter()
                 .find(|(name, _)| Some(*name) == text(MODE))
@@ -133,12 +137,14 @@ impl Plan {
             (RESUMED_AFTER, self.resumed_after.map(|pause| Value::Uint(pause.backup_ms))),
             (HALT, self.halt.as_deref().map(text)),
         ];
-        Table(
+        let mut table = Table(
             fields
                 .into_iter()
                 .filter_map(|(field, value)| Some((field.to_owned(), value?)))
                 .collect(),
-        )
+        );
+        self.writer.add_to(&mut table);
+        table
     }
 
     pub(crate) fn is_move(&self) -> bool {
@@ -161,7 +167,7 @@ impl Key {
         Key { vhost: vhost.into(), name: name.into() }
     }
 
-    fn setting(&self, is_configured: bool) -> SettingKey {
+    pub(crate) fn setting(&self, is_configured: bool) -> SettingKey {
         let Key { vhost, name } = self;
         if is_configured {
             SettingKey::global(SettingKind::Parameter, &format!("bridge\n{name}\n{vhost}"))
@@ -173,15 +179,19 @@ impl Key {
 
 /// Stores a bridge, or deletes its parameter. The caller holds [`Shared::changing`].
 pub(crate) async fn store(
+    broker: &Broker,
     operator: &Client,
     key: &Key,
     plan: Option<&Plan>,
 ) -> Result<(), CommandError> {
     let is_configured = plan.is_some_and(|plan| plan.owner == Owner::File);
-    operator.set(key.setting(is_configured), plan.map(Plan::table)).await
+    let key = key.setting(is_configured);
+    let table = plan.map(|plan| broker.seal_secrets(&key, plan.table()));
+    operator.set(key, table).await
 }
 
-/// The virtual host, name and definition of each bridge that is a parameter.
+/// The virtual host, name and definition of each bridge that is a parameter. Its secrets may be
+/// masked.
 pub(crate) fn parameters(settings: &Settings) -> impl Iterator<Item = (&str, &str, &Value)> {
     settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
         let (_, name) =
@@ -199,6 +209,11 @@ pub(crate) fn origin(settings: &Settings) -> Option<String> {
 impl Shared {
     pub(crate) fn setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
         self.broker.settings().borrow().get(key).cloned()
+    }
+
+    /// A setting with its secrets.
+    pub(crate) fn opened_setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
+        Some(self.broker.open_secrets(key, &self.setting(key)?))
     }
 
     pub(crate) fn restore_pause(&self) -> Option<RestorePause> {
@@ -222,7 +237,7 @@ impl Shared {
             .iter()
             .find(|each| *each.vhost == *key.vhost && *each.name == *key.name);
         let table = self
-            .setting(&key.setting(configured.is_some()))
+            .opened_setting(&key.setting(configured.is_some()))
             .or_else(|| configured.map(|_| Arc::default()))?;
         Some(Plan::read(&table, configured.map(|each| &each.value)))
     }

@@ -152,8 +152,8 @@ impl Worker {
         let _changing = self.shared.changing.lock().await;
         let stored = self.shared.plan(&self.key).filter(|it| it.is_same(plan) && it.halt != halt);
         let Some(stored) = stored else { return Ok(()) };
-        store(&self.shared.broker.operator().await?, &self.key, Some(&Plan { halt, ..stored }))
-            .await
+        let broker = &self.shared.broker;
+        store(broker, &broker.operator().await?, &self.key, Some(&Plan { halt, ..stored })).await
     }
 
     /// Stores progress, unless the bridge has been defined anew. With nothing `remaining`, it deletes
@@ -182,7 +182,8 @@ impl Worker {
         if next.as_ref() == Some(&stored) {
             return Ok(());
         }
-        store(&self.shared.broker.operator().await?, &self.key, next.as_ref()).await
+        let broker = &self.shared.broker;
+        store(broker, &broker.operator().await?, &self.key, next.as_ref()).await
     }
 
     /// Lets a move show its tally while it is paused, or cannot connect.

@@ -63,8 +63,11 @@ impl Inputs {
         };
         let parameters =
             stored.of_kind(SettingKind::ComponentParameter).filter(|(key, _)| is_ours(key));
-        let parameters: Vec<_> =
-            parameters.map(|(key, table)| (key.clone(), Arc::clone(table), trust(table))).collect();
+        let parameters: Vec<_> = parameters
+            .map(|(key, table)| {
+                (key.clone(), options.broker.open_secrets(key, table), trust(table))
+            })
+            .collect();
         let policies = stored.of_kind(SettingKind::Policy).filter(|_| !parameters.is_empty());
         Inputs {
             cluster: cluster_name(options, stored),

@@ -3,7 +3,7 @@
 use isthmus_api::alerts::AlertTopic;
 use isthmus_api::backup::BackupSchedule;
 use isthmus_api::policies::{GlobalParameter, Parameter};
-use isthmus_broker::Settings;
+use isthmus_broker::{Settings, secrets};
 use isthmus_model::block::BlockTarget;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde::Deserialize;
@@ -94,6 +94,28 @@ pub fn value_of(table: &Table) -> Value {
     table.get(VALUE).map_or(Value::Null, convert::json)
 }
 
+/// The value of a parameter of `component`, with masks in place of its passwords and keys.
+fn masked_value(component: &str, table: &Table) -> Value {
+    match table.get(VALUE) {
+        Some(value) if secrets::is_in_component(component) => {
+            convert::json(&secrets::masked(value))
+        }
+        _ => value_of(table),
+    }
+}
+
+/// `value` with the secrets of `before` in place of its masks.
+///
+/// # Errors
+/// As [`secrets::completed`].
+pub(crate) fn completed(component: &str, value: Value, before: Value) -> Result<Value, String> {
+    if !secrets::is_in_component(component) {
+        return Ok(value);
+    }
+    let completed = secrets::completed(&convert::value(value), Some(&convert::value(before)))?;
+    Ok(convert::json(&completed))
+}
+
 /// Refuses components that cannot be told from the name of a parameter.
 ///
 /// # Errors
@@ -106,7 +128,8 @@ pub fn check_component(component: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// All parameters of virtual hosts. As in RabbitMQ, operator policies and limits are among them.
+/// All parameters of virtual hosts, without their secrets. As in RabbitMQ, operator policies and
+/// limits are among them.
 pub fn all(settings: &Settings) -> Vec<Parameter> {
     let show = |component: &str, vhost: &str, name: &str, value| Parameter {
         component: component.to_owned(),
@@ -122,7 +145,7 @@ pub fn all(settings: &Settings) -> Vec<Parameter> {
     };
     let kept = settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
         let (component, name) = key.component_and_name()?;
-        Some(show(component, &key.vhost, name, value_of(table)))
+        Some(show(component, &key.vhost, name, masked_value(component, table)))
     });
     let settings = of(SettingKind::OperatorPolicy, "operator_policy")
         .chain(of(SettingKind::VhostLimit, "vhost-limits"));

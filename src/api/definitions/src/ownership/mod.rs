@@ -6,6 +6,7 @@
 //! | left behind | when the name is used again |
 //! |---|---|
 //! | a setting that acts with its owner's permissions | its owner becomes `NAME (deleted)`, so it stays stopped |
+//! | the secrets of a bridge or upstream | their writer becomes `NAME (deleted)`, so they stay hidden |
 //! | a persistent session, JMS subscription or prepared transaction | the user is refused: only an operator may discard messages, or hand them over |
 
 mod fields;
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 use isthmus_auth::iam::DELETED_SUFFIX;
 use isthmus_broker::branches::Branches;
 use isthmus_broker::clients::Clients;
+use isthmus_broker::secrets::WRITER;
 use isthmus_broker::{Settings, Topology};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
@@ -166,7 +168,9 @@ impl Snapshot {
         let settings = owners::KINDS.into_iter().flat_map(|kind| self.settings.of_kind(kind));
         settings
             .filter_map(|(key, table)| {
-                let changed = owners::renamed(key, table, &marked)?;
+                let owned = owners::renamed(key, table, &marked);
+                let written = fields::in_table(owned.as_ref().unwrap_or(table), &[WRITER], &marked);
+                let changed = written.or(owned)?;
                 Some((key.clone(), Arc::new(changed)))
             })
             .collect()

@@ -50,7 +50,9 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
         true => crate::GUEST.to_owned(),
         false => broker.get::<CurrentUser>("/api/whoami")?.body.name,
     };
-    let before = broker.get::<IgnoredAny>(PATH)?.json;
+    // Without their secrets, the bridges that exist would all differ from the plan.
+    let has_parameters = plan.definitions.get("parameters").is_some_and(|it| *it != json!([]));
+    let before = broker.get::<IgnoredAny>(&format!("{PATH}?secrets={has_parameters}"))?.json;
     aws::check_accounts(&broker, &plan, &before)?;
     let selection = existing::select(&plan.definitions, &before, &operator, args.overwrite);
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;

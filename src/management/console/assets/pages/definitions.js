@@ -9,7 +9,7 @@ import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
 import { lossIn, lossOf } from '../ui/conditions.js'
 import { ask } from '../ui/dialog.js'
-import { optional } from '../ui/form.js'
+import { checkbox, optional } from '../ui/form.js'
 import { localList } from '../ui/list.js'
 import { describeChange, effectsNotice } from './policies/effects.js'
 
@@ -56,10 +56,13 @@ export function definitions() {
     }
   }
 
+  const secrets = checkbox('Include the passwords and keys of bridges and upstreams',
+    { hint: 'Another broker needs them. An import into this broker keeps those that it has.' })
   const exporting = card({ title: 'Export', description: 'Download a JSON file in RabbitMQ’s format.' }, from.node,
+    secrets.node,
     notice('info', 'The file contains password hashes. Messages, access keys and the credentials of push ',
       'providers are not included.'),
-    actions(button('Export definitions', async () => download(await get(from.path())),
+    actions(button('Export definitions', async () => download(await get(from.path() + (secrets.value() ? '?secrets=true' : ''))),
       { tag: 'administrator', icon: 'download' })))
   const importing = card({ title: 'Import', description: 'Upload a file from Isthmus, or from RabbitMQ 3 or 4.' },
     to.node, field('Definitions file', file), error,
@@ -136,9 +139,9 @@ const group = (title, items, isOpen = true) => items.length > 0 && optional(`${t
   el('ul', {}, ...items.slice(0, LISTED_MAX),
     items.length > LISTED_MAX && el('li', { class: 'muted' }, `and ${count(items.length - LISTED_MAX)} more`)))
 
-/** A leader with release 0.5 sends no `conversions`. @param {Api.ImportPreview} preview */
+/** A leader with release 0.5 sends no `conversions` or `unchecked_passwords`. @param {Api.ImportPreview} preview */
 function consequences({ effects, conversions = [], differences, left_out: leftOut, unknown_fields: unknown,
-  removed_passwords: lockedOut, removes_last_administrator: removesLast }) {
+  removed_passwords: lockedOut, removes_last_administrator: removesLast, unchecked_passwords: unchecked = [] }) {
   /** @param {Api.Difference['kind']} wanted */
   const of = (wanted) => differences.filter(({ kind }) => kind === wanted)
     .map(({ section, object, values }) => item(section, object, values.map(describeChange).join('; ')))
@@ -152,7 +155,10 @@ function consequences({ effects, conversions = [], differences, left_out: leftOu
     removesLast && notice('danger', 'This removes the last administrator. Only the CLI on a node can create another.'),
     lockedOut.length > 0 && notice('danger', `This removes the password of ${lockedOut.slice(0, LISTED_MAX).join(', ')}`,
       lockedOut.length > LISTED_MAX ? ` and ${count(lockedOut.length - LISTED_MAX)} more.` : '.'),
-    differences.length === 0 && notice('ok', 'The broker matches the file.'),
+    unchecked.length > 0 && notice('warning', `This sets the password of ${unchecked.slice(0, LISTED_MAX).join(', ')}`,
+      unchecked.length > LISTED_MAX ? ` and ${count(unchecked.length - LISTED_MAX)} more.` : '.',
+      ' It cannot be compared, because the broker has replaced the imported hash.'),
+    differences.length + unchecked.length + leftOut.length === 0 && notice('ok', 'The broker matches the file.'),
     group('Converted from an earlier release, and paused', converted('pause')),
     group('Converted from an earlier release', converted('convert')),
     group('To review, because their effect has changed', converted('review')),

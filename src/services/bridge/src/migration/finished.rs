@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use isthmus_broker::Unrestricted;
+use isthmus_broker::secrets::{SEALED, Writer};
 use isthmus_model::{
-    BRIDGE_CLIENT_PREFIX, CommandError, IfOpen, NOTE_VALUE_BYTES_MAX, Note, OpenSession,
-    json as convert,
+    BRIDGE_CLIENT_PREFIX, CommandError, IfOpen, NOTE_VALUE_BYTES_MAX, Note, OpenSession, Table,
+    Value, json as convert,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -14,7 +17,7 @@ use super::tally::Tally;
 use super::{Kind, Leg, Move, survey};
 use crate::definition::Input;
 use crate::meter::Meter;
-use crate::stored::{Key, Mode, Owner, Plan};
+use crate::stored::{Key, Mode, Owner, Plan, VALUE};
 use crate::supervisor::Bridges;
 
 /// The persistent session of each virtual host that has the records.
@@ -27,11 +30,47 @@ const KEPT_MS: u64 = 30 * 24 * 3_600_000;
 struct Record {
     bridge: String,
     definition: Json,
+    /// The encrypted secrets of the definition, in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    secrets: Option<String>,
     owner: String,
     is_owner_external: bool,
     at_ms: u64,
     messages: u64,
     losses: Vec<String>,
+}
+
+impl Record {
+    fn read(note: &Note) -> Option<Record> {
+        serde_json::from_slice(note.value.as_deref()?).ok()
+    }
+
+    /// The definition and its secrets, as the bridge's setting has them.
+    fn setting(&self) -> Arc<Table> {
+        let mut fields = vec![(VALUE.to_owned(), convert::value(self.definition.clone()))];
+        let sealed = self.secrets.as_ref().and_then(|text| BASE64_STANDARD.decode(text).ok());
+        fields.extend(sealed.map(|bytes| (SEALED.to_owned(), Value::Binary(bytes))));
+        Arc::new(Table(fields))
+    }
+
+    /// Encrypts its secrets with the newest key, and returns whether that has changed it.
+    fn renew(&mut self, bridges: &Bridges, vhost: &str) -> bool {
+        let key = Key::new(vhost, &self.bridge).setting(false);
+        let Some(table) = bridges.shared.broker.renewed_secrets(&key, &self.setting()) else {
+            return false;
+        };
+        self.definition = table.get(VALUE).map_or(Json::Null, convert::json);
+        self.secrets = match table.get(SEALED) {
+            Some(Value::Binary(bytes)) => Some(BASE64_STANDARD.encode(bytes)),
+            _ => None,
+        };
+        true
+    }
+
+    fn note(&self, key: Arc<[u8]>) -> Note {
+        let value = serde_json::to_vec(self).ok().filter(|it| it.len() <= NOTE_VALUE_BYTES_MAX);
+        Note { key, value: value.map(Arc::from) }
+    }
 }
 
 pub(super) struct Finished {
@@ -73,23 +112,42 @@ impl Bridges {
         else {
             return Ok(());
         };
-        let record = Record {
+        let mut record = Record {
             bridge: key.name.to_string(),
             definition: convert::json(&plan.value),
+            secrets: None,
             owner: owner.to_owned(),
             is_owner_external: matches!(plan.owner, Owner::ExternalAdministrator(_)),
             at_ms: self.shared.env.now_ms(),
             messages: self.copied(each, is_forced).await,
             losses: self.losses(each, None).await?,
         };
-        let value = serde_json::to_vec(&record).ok().filter(|it| it.len() <= NOTE_VALUE_BYTES_MAX);
-        let note = Note {
-            key: format!("{origin}\n{}", key.name).as_bytes().into(),
-            value: value.map(Arc::from),
-        };
         let _changing = self.shared.changing.lock().await;
-        let client =
-            self.shared.broker.client(Arc::clone(&key.vhost), Box::new(Unrestricted)).await?;
+        record.renew(self, &key.vhost);
+        let note = record.note(format!("{origin}\n{}", key.name).as_bytes().into());
+        self.store_finished(&key.vhost, vec![note]).await
+    }
+
+    /// The caller holds the lock for changes.
+    pub(crate) async fn renew_finished_secrets(&self) -> Result<(), CommandError> {
+        let mut renewed = Vec::new();
+        for (key, session) in self.persistent_sessions().await?.iter() {
+            if key.client.strip_prefix(BRIDGE_CLIENT_PREFIX) == Some(SESSION) {
+                let notes = Vec::from_iter(session.notes.iter().filter_map(|note| {
+                    let mut record = Record::read(&note)?;
+                    record.renew(self, &key.vhost).then(|| record.note(Arc::clone(&note.key)))
+                }));
+                renewed.extend((!notes.is_empty()).then(|| (Arc::clone(&key.vhost), notes)));
+            }
+        }
+        for (vhost, notes) in renewed {
+            self.store_finished(&vhost, notes).await?;
+        }
+        Ok(())
+    }
+
+    async fn store_finished(&self, vhost: &Arc<str>, notes: Vec<Note>) -> Result<(), CommandError> {
+        let client = self.shared.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?;
         let open = |token| OpenSession {
             token,
             client: format!("{BRIDGE_CLIENT_PREFIX}{SESSION}").into(),
@@ -99,13 +157,14 @@ impl Bridges {
             if_open: IfOpen::TakeOver,
         };
         client.open_session(open).await?;
-        client.note(vec![note]).await.map(drop)
+        client.note(notes).await.map(drop)
     }
 
     fn restore(&self, vhost: &str, note: &Note) -> Option<Finished> {
-        let Record { bridge, definition, owner, is_owner_external, at_ms, messages, losses } =
-            serde_json::from_slice(note.value.as_deref()?).ok()?;
-        let value = convert::value(definition);
+        let record = Record::read(note)?;
+        let key = Key::new(vhost, &record.bridge).setting(false);
+        let value = self.shared.broker.open_secrets(&key, &record.setting()).get(VALUE)?.clone();
+        let Record { bridge, owner, is_owner_external, at_ms, messages, losses, .. } = record;
         let definition = self.shared.config.read(vhost, &bridge, &value).ok()?;
         let plan = Plan {
             value,
@@ -113,6 +172,7 @@ impl Bridges {
                 true => Owner::ExternalAdministrator(owner),
                 false => Owner::User(owner),
             },
+            writer: Writer::Nobody,
             mode: Mode::Paused,
             since_ms: Some(at_ms),
             remaining: None,

@@ -121,11 +121,12 @@ impl Run {
             remaining: None,
             resumed_after: None,
             halt: None,
+            writer: isthmus_broker::secrets::Writer::Nobody,
         };
         let key = Key { vhost: "/".into(), name: "simulated".into() };
         let definition = Config::default().read(&key.vhost, &key.name, &plan.value);
         definition.expect("the definition is valid");
-        store(&operator, &key, Some(&plan)).await.expect("the bridge is stored");
+        store(&broker, &operator, &key, Some(&plan)).await.expect("the bridge is stored");
         Run { leader: Leader::start(&world, &broker, &env), world, env, broker, key }
     }
 

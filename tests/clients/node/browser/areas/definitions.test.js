@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { test } from 'node:test'
 
-import { MARKUP, checkPage, open, session } from '../console.js'
+import { MARKUP, PORTS, checkPage, open, session } from '../console.js'
 
 const s = session()
 
@@ -63,4 +63,75 @@ test('a change of the log level is audited, and a support bundle is downloaded',
   await open(s.page, 'audit-log')
   await s.page.getByText('debug for 10m').waitFor()
   await s.page.getByText('Entries are kept for 90').waitFor()
+})
+
+test('a preview reports a new plain password', async () => {
+  await s.api('PUT', 'users/billing', { password: 'first password', tags: [] })
+  const { users } = await s.api('GET', 'definitions')
+  const file = (password) => Buffer.from(JSON.stringify({
+    users: users.map((user) => user.name === 'billing' ? { name: 'billing', password } : user) }))
+  await open(s.page, 'definitions')
+  await upload(file('first password'))
+  await s.dialog.getByText('The broker matches the file.').waitFor()
+  await s.dialog.getByRole('button', { name: 'Cancel' }).click()
+  await upload(file('second password'))
+  await s.dialog.getByRole('listitem').filter({ hasText: /billing.*password/ }).waitFor()
+  assert.doesNotMatch(await s.dialog.textContent(), /matches the file|second password/)
+  await s.dialog.getByRole('button', { name: 'Cancel' }).click()
+})
+
+const SECRET = 'planted-secret'
+
+/** The dialog's text, with its command, and the values of the fields that show them. */
+const visible = () => s.dialog.evaluate((dialog) => dialog.textContent +
+  [...dialog.querySelectorAll('input:not([type=password]), textarea')].map(({ value }) => value).join(' '))
+
+async function submitHidden(action) {
+  assert.match(await s.dialog.locator('.command pre').textContent(), /\*{8}/)
+  assert.ok(!(await visible()).includes(SECRET))
+  await s.dialog.getByRole('button', { name: action, exact: true }).click()
+  await s.dialog.waitFor({ state: 'hidden' })
+}
+
+test('the bridge form and its command hide secrets', async () => {
+  const end = (name) => s.dialog.getByRole('group', { name, exact: true })
+  await open(s.page, 'bridges')
+  await s.page.getByRole('button', { name: 'Create bridge' }).last().click()
+  await s.dialog.getByLabel('Name', { exact: true }).fill('hidden')
+  await end('Source').getByLabel('Type').selectOption('AMQP 0-9-1 broker')
+  await end('Source').getByRole('textbox', { name: 'URI', exact: true }).fill(`amqp://shop@127.0.0.1:${PORTS.aws}`)
+  await end('Source').getByLabel('Password', { exact: true }).fill(`${SECRET}/1`)
+  await end('Source').getByRole('textbox', { name: 'Queue', exact: true }).fill('in')
+  await end('Destination').getByLabel('Type').selectOption('Amazon SQS')
+  await end('Destination').getByLabel('Queue URL').fill(`http://127.0.0.1:${PORTS.aws}/000000000000/out`)
+  await end('Destination').getByLabel('Region').fill('us-east-1')
+  await end('Destination').getByLabel('Access key ID').fill('test')
+  await end('Destination').getByLabel('Secret access key').fill(SECRET)
+  await submitHidden('Create bridge')
+
+  await s.page.getByRole('button', { name: 'Edit', exact: true }).click()
+  await end('Source').getByRole('textbox', { name: 'Queue', exact: true }).fill('other')
+  await submitHidden('Save')
+  const { value } = await s.api('GET', 'parameters/shovel/%2F/hidden')
+  assert.deepEqual([value['src-queue'], value['src-uri'], value['dest-aws-secret-access-key']],
+    ['other', [`amqp://shop:${SECRET}%2F1@127.0.0.1:${PORTS.aws}`], SECRET])
+  await s.api('DELETE', 'parameters/shovel/%2F/hidden')
+})
+
+test('the upstream form hides its password, and an export has it only on request', async () => {
+  const [path, uri] = ['parameters/federation-upstream/%2F/hidden', `amqp://shop:${SECRET}@127.0.0.1:${PORTS.aws}`]
+  await s.api('PUT', path, { value: { uri } })
+  await open(s.page, 'federation-upstreams')
+  await s.page.getByRole('button', { name: /^Edit/ }).click()
+  await s.dialog.getByLabel('URIs').waitFor()
+  await submitHidden('Save')
+  assert.equal((await s.api('GET', path)).value.uri, uri)
+
+  await open(s.page, 'definitions')
+  for (const isAsked of [false, true]) {
+    await s.page.getByLabel('Include the passwords and keys').setChecked(isAsked)
+    const download = s.page.waitForEvent('download')
+    await s.page.getByRole('button', { name: 'Export definitions' }).click()
+    assert.equal((await readFile(await (await download).path(), 'utf8')).includes(SECRET), isAsked)
+  }
 })

@@ -80,7 +80,7 @@ test('task: repair a bridge', async () => {
   assert.equal(arrived.payload, 'order 41')
 
   await tab('Definition')
-  await page.getByText('"dest-aws-secret-access-key": "•••"').waitFor()
+  await page.getByText('"dest-aws-secret-access-key": "********"').waitFor()
   await page.getByRole('link', { name: 'Bridges' }).first().click()
   await page.getByRole('row', { name: /to-partner.*This broker.*SQS/ }).waitFor()
   await checkPage(page)

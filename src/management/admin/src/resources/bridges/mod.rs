@@ -102,6 +102,9 @@ pub trait Bridges: crate::BridgeSource {
     /// Whether deleting the bridge ends an MQTT session or a durable subscription at another broker.
     fn ends_remote_subscription(&self, bridge: (&str, &str)) -> bool;
 
+    /// Encrypts the secrets of bridges and migrations with the newest key of the ring.
+    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
+
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
     fn act<'a>(
         &'a self,

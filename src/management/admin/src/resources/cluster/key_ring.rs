@@ -8,7 +8,9 @@ use axum::http::StatusCode;
 use isthmus_api::users::{KeyRingKey, KeyRingState, KeyRingStatus, RotateKeyRing};
 use isthmus_auth::{KeyRing, RingError, RingState};
 use isthmus_broker::Client;
-use isthmus_model::SettingKind;
+use isthmus_definitions::objects::parameter::is_federation;
+use isthmus_model::{SettingKey, SettingKind};
+use tokio::time::Instant;
 
 use crate::api::body::Body;
 use crate::api::caller::{Caller, Tag};
@@ -16,6 +18,9 @@ use crate::api::{Api, ApiError, ApiState, request, set_with};
 
 /// How often a node looks whether its ring is as it should be.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the leader looks for secrets to encrypt, such as those restored from the trash.
+const RENEW_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) fn refused(error: RingError) -> ApiError {
     match error {
@@ -47,10 +52,11 @@ impl Api {
     }
 
     /// Creates the key ring, and encrypts it again when the node has another secret.
-    /// Says what is wrong with it.
+    /// Says what is wrong with it. Encrypts the secrets that were stored before the format switch.
     pub async fn keep_key_ring(&self) -> ! {
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         let mut said = None;
+        let mut renewed: Option<(RingState, Instant)> = None;
         loop {
             ticks.tick().await;
             let Some(broker) = self.broker.get() else { continue };
@@ -71,6 +77,19 @@ impl Api {
                 let _guard = self.changing.lock().await;
                 if let Err(error) = repair(self).await {
                     tracing::debug!(%error, "the key ring is not stored yet");
+                }
+            }
+            let state = self.key_ring().state();
+            if !*broker.leads().borrow() || broker.check_newest_format("").is_err() {
+                renewed = None;
+            } else if renewed
+                .as_ref()
+                .is_none_or(|it| it.0 != state || it.1.elapsed() > RENEW_EVERY)
+            {
+                let _guard = self.changing.lock().await;
+                match renew_link_secrets(self).await {
+                    Ok(()) => renewed = Some((state, Instant::now())),
+                    Err(error) => tracing::debug!(%error, "secrets are not encrypted yet"),
                 }
             }
         }
@@ -114,7 +133,20 @@ pub(super) async fn rotate(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Encrypts all access keys, and the credentials that SNS has stored, with the newest key.
+/// Encrypts the secrets of bridges, upstreams and migrations with the newest key. The caller holds
+/// [`crate::api::Shared::changing`].
+async fn renew_link_secrets(api: &Api) -> Result<(), ApiError> {
+    // A node that has just begun to lead hears of the settings at the end of a turn.
+    api.inspect(|_| ()).await?;
+    if let Some(bridges) = api.bridges.get() {
+        bridges.renew_secrets().await?;
+    }
+    let is_upstream =
+        |key: &SettingKey| key.component_and_name().is_some_and(|it| is_federation(it.0));
+    Ok(api.broker()?.renew_secrets(is_upstream).await?)
+}
+
+/// Encrypts all access keys and stored credentials with the newest key.
 async fn renew_secrets(api: &Api, operator: &mut Client) -> Result<(), ApiError> {
     let settings = api.settings().await?;
     for (key, table) in settings.of_kind(SettingKind::AccessKey) {
@@ -126,5 +158,5 @@ async fn renew_secrets(api: &Api, operator: &mut Client) -> Result<(), ApiError>
     if let Some(topics) = api.topics.get() {
         topics.renew_secrets().await?;
     }
-    Ok(())
+    renew_link_secrets(api).await
 }

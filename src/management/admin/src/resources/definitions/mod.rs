@@ -11,11 +11,13 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{FromRequest, Path, State};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{FromRequest, Path, Query, State};
 use axum::http::{StatusCode, header};
 use isthmus_api::definitions::{DefinitionsDocument, ImportReport, LeftOut};
 use isthmus_api::previews::ImportPreview;
 use isthmus_definitions::{Definitions, Document};
+use serde::Deserialize;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::api::body::{Unread, WithSchema};
@@ -27,7 +29,7 @@ use crate::api::{Api, ApiError, ApiState, request};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/all-configuration" administrator export "Export all definitions";
-    get    "/api/definitions" administrator export "Export all definitions";
+    get    "/api/definitions" administrator export "Export all definitions; `secrets=true` adds the passwords and keys of bridges and upstreams";
     post   "/api/definitions" administrator import "Import definitions";
     get    "/api/definitions/{vhost}" administrator export_vhost "Export the definitions of a virtual host";
     post   "/api/definitions/{vhost}" administrator import_vhost "Import definitions into a virtual host";
@@ -55,22 +57,56 @@ impl Api {
     }
 }
 
+#[derive(Deserialize)]
+pub(crate) struct SecretsOption {
+    secrets: Option<bool>,
+}
+
+/// The query parameter `secrets`.
+pub(crate) type SecretsQuery = Result<Query<SecretsOption>, QueryRejection>;
+
+pub(crate) fn wants_secrets(query: SecretsQuery) -> Result<Option<bool>, ApiError> {
+    query.map(|Query(it)| it.secrets).map_err(|error| ApiError::Invalid(error.body_text()))
+}
+
+async fn export_response(
+    api: &Api,
+    vhost: &str,
+    mut document: Document,
+    query: SecretsQuery,
+) -> Result<Encoded<DefinitionsDocument>, ApiError> {
+    if wants_secrets(query)? == Some(true) {
+        if let Some(object) = api.definitions()?.add_secrets(&mut document).first() {
+            return Err(ApiError::Precondition(format!(
+                "the secret of {object} cannot be decrypted; give this node the key ring's secret \
+                 in auth.secret_file, or enter the password or key again"
+            )));
+        }
+        api.audit_intent("secrets_export", vhost, "definitions").await?;
+    }
+    Ok(Encoded::new(Json(document)))
+}
+
 async fn export(
     State(api): ApiState,
     caller: Caller,
+    query: SecretsQuery,
 ) -> Result<Encoded<DefinitionsDocument>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Encoded::new(Json(api.definitions()?.export(api.status.version()).await?)))
+    let document = api.definitions()?.export(api.status.version()).await?;
+    export_response(&api, "", document, query).await
 }
 
 async fn export_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
+    query: SecretsQuery,
 ) -> Result<Encoded<DefinitionsDocument>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    Ok(Encoded::new(Json(api.definitions()?.export_vhost(&vhost).await?)))
+    let document = api.definitions()?.export_vhost(&vhost).await?;
+    export_response(&api, &vhost, document, query).await
 }
 
 async fn import(

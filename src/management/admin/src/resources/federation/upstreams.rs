@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use isthmus_broker::Settings;
+use isthmus_broker::secrets::{self, Writer};
+use isthmus_broker::{Broker, Settings, User};
 use isthmus_definitions::objects::parameter::{
     EXTERNAL_OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE, owner,
 };
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
+use super::Federation;
 use crate::api::caller::{Caller, Tag};
 use crate::api::{Api, ApiError, ApiState};
 
@@ -26,7 +28,7 @@ impl Upstream<'_> {
         owner(self.table)
     }
 
-    /// Its URIs as they were written, with credentials.
+    /// Its URIs, which can have passwords.
     pub(super) fn uris(&self) -> Vec<&str> {
         let Some(Value::Map(value)) = self.table.get(VALUE) else { return Vec::new() };
         match value.get("uri") {
@@ -73,6 +75,23 @@ pub(crate) async fn check_change(
     check_owner(api, caller, stored.as_deref())
 }
 
+/// The setting to store when `user` replaces `before` with `given`, whose masks keep its secrets.
+pub(crate) fn defined(
+    broker: &Broker,
+    federation: &dyn Federation,
+    user: &dyn User,
+    key: &SettingKey,
+    given: &Value,
+    before: Option<Arc<Table>>,
+) -> Result<Table, CommandError> {
+    let (component, _) = key.component_and_name().unwrap_or_default();
+    let before = before.map(|table| broker.open_secrets(key, &table)).unwrap_or_default();
+    let value = secrets::completed(given, before.get(VALUE)).map_err(CommandError::Invalid)?;
+    let mut table = federation.parameter(user, &key.vhost, component, value)?;
+    Writer::of(&before).after(user, given).add_to(&mut table);
+    Ok(broker.seal_secrets(key, table))
+}
+
 /// Defines an upstream or a set, and makes `caller` its owner: 201 if it is new.
 pub(crate) async fn put(
     api: &Api,
@@ -83,13 +102,19 @@ pub(crate) async fn put(
     if component == UPSTREAM_SET_COMPONENT {
         api.definitions()?.check_upstream_set_author(&*caller.user, &key.vhost)?;
     }
-    let table = api.federation()?.parameter(&*caller.user, &key.vhost, component, value);
-    let table = table.map_err(|error| match error {
-        CommandError::Invalid(why) => CommandError::Invalid(format!("Validation failed: {why}")),
-        other => other,
-    })?;
-    let replace = |before: Option<&Table>| check_owner(api, caller, before).map(|()| Some(table));
-    let was_there = api.change(key, replace).await?;
+    let (broker, federation) = (api.broker()?, api.federation()?);
+    let replace = |before: Option<&Table>| {
+        check_owner(api, caller, before)?;
+        let before = before.cloned().map(Arc::new);
+        let table = defined(broker, &**federation, &*caller.user, &key, &value, before);
+        Ok(Some(table.map_err(|error| match error {
+            CommandError::Invalid(why) => {
+                CommandError::Invalid(format!("Validation failed: {why}"))
+            }
+            other => other,
+        })?))
+    };
+    let was_there = api.change(key.clone(), replace).await?;
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
 
@@ -112,15 +137,18 @@ pub(super) async fn resume(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let federation = api.federation()?;
+    let (broker, federation) = (api.broker()?, api.federation()?);
+    let key = SettingKey::parameter(&vhost, UPSTREAM_COMPONENT, &name);
     let take_over = |before: Option<&Table>| {
         let before = before.ok_or(ApiError::NotFound)?;
         if owner(before).is_some() {
             return Ok(Some(before.clone()));
         }
-        let value = before.get(VALUE).cloned().unwrap_or(Value::Null);
-        Ok(Some(federation.parameter(&*caller.user, &vhost, UPSTREAM_COMPONENT, value)?))
+        // With masks, so that the new owner does not become the writer of its secrets.
+        let value = before.get(VALUE).map_or(Value::Null, secrets::masked);
+        let before = Some(Arc::new(before.clone()));
+        Ok(Some(defined(broker, &**federation, &*caller.user, &key, &value, before)?))
     };
-    api.change(SettingKey::parameter(&vhost, UPSTREAM_COMPONENT, &name), take_over).await?;
+    api.change(key.clone(), take_over).await?;
     Ok(StatusCode::NO_CONTENT)
 }

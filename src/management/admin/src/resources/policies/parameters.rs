@@ -6,6 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_api::common::Object;
 use isthmus_api::policies::{GlobalParameter, Parameter, SetParameter};
+use isthmus_broker::secrets::{self, Writer};
 use isthmus_definitions::objects::parameter::{
     BRIDGE_COMPONENT, CLUSTER_NAME, VALUE, all, all_global, check_component, check_global,
     is_federation, table, value_of,
@@ -18,6 +19,7 @@ use crate::api::body::{Body, WithSchema};
 use crate::api::caller::{Caller, Tag};
 use crate::api::{Api, ApiError, ApiState};
 use crate::resources::bridges::{self, BridgeAction};
+use crate::resources::definitions::{SecretsQuery, wants_secrets};
 use crate::resources::federation::upstreams;
 use crate::resources::trash::Permanence;
 
@@ -69,16 +71,27 @@ pub(super) async fn list_of_vhost(
     seen(&api, &caller, &|one| one.component == component && one.vhost == vhost).await
 }
 
+/// The writer of its secrets gets them too, because Terraform compares them.
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((component, vhost, name)): Path<(String, String, String)>,
+    query: SecretsQuery,
 ) -> Result<Json<Parameter>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let is_wanted =
         |one: &Parameter| one.component == component && one.vhost == vhost && one.name == name;
     let Json(found) = seen(&api, &caller, &is_wanted).await?;
-    found.into_iter().next().map(Json).ok_or(ApiError::NotFound)
+    let mut found = found.into_iter().next().ok_or(ApiError::NotFound)?;
+    let key = SettingKey::parameter(&vhost, &component, &name);
+    if wants_secrets(query)? != Some(false)
+        && secrets::is_in_component(&component)
+        && let Some(table) = api.recent_settings()?.get(&key)
+        && Writer::of(table) == Writer::user(&*caller.user)
+    {
+        found.value = value_of(&api.broker()?.open_secrets(&key, table));
+    }
+    Ok(Json(found))
 }
 
 fn given(body: Body<Object>) -> Result<Value, ApiError> {

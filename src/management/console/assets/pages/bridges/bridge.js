@@ -14,6 +14,7 @@ import { chart } from '../../ui/chart.js'
 import { codeBlock } from '../../ui/copy.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { checkbox } from '../../ui/form.js'
+import { getWithoutSecrets } from '../../ui/secrets.js'
 import { table } from '../../ui/table.js'
 import { tabs } from '../../ui/tabs.js'
 import { announce } from '../../ui/toast.js'
@@ -116,7 +117,8 @@ function controls(vhost, name, own, parameter) {
     inform({ title: `Test ${name}`, content: [result.node] })
     return result.run(() => change('POST', `${own}/test`))
   }, { tag, icon: 'test', needs })
-  const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit', needs })
+  const edit = button('Edit', async () => editBridge(await getWithoutSecrets(parameter)),
+    { tag, kind: 'primary', icon: 'edit', needs })
   let mayHaveBacklog = false
   const remove = button('Delete', async () => {
     const trash = await trashChoiceOf('bridge', { vhost, name })
@@ -210,19 +212,11 @@ function definition(parameter, latest) {
     }
     if (!may('policymaker')) {
       return body.update(emptyState({ icon: 'lock', title: 'Requires the policymaker tag',
-        text: 'A definition can contain credentials.' }))
+        text: 'A definition contains addresses and user names.' }))
     }
-    /** @type {Api.Parameter & { value: import('./form.js').Definition }} */
-    const { value } = await get(parameter)
-    body.update(codeBlock(stringifyJson(value, withoutSecrets, 2), 'definition'))
+    const { value } = await getWithoutSecrets(parameter)
+    body.update(codeBlock(stringifyJson(value, null, 2), 'definition'))
   }
   return { content: [card({ title: 'Definition', description: 'Passwords and secret keys are hidden.' }, body.node)],
     refresh }
-}
-
-/** A replacer for `stringifyJson`. References to secrets stay. @param {string} key @param {unknown} value */
-function withoutSecrets(key, value) {
-  if (typeof value !== 'string' || /^\$\{secret\.[^}]*\}$/.test(value)) return value
-  if (/secret.access.key|session.token/.test(key)) return '•••'
-  return value.replace(/(:\/\/[^:/@]*:)(?!\$\{secret\.[^}]*\}@).*@/, '$1•••@')
 }

@@ -7,6 +7,7 @@ import { actions, button } from '../../ui/button.js'
 import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, jsonField, optional, picker, row, section, vhostField } from '../../ui/form.js'
+import { isReference, passwordField, withoutSecrets } from '../../ui/secrets.js'
 import { connectionTest } from './test.js'
 
 /** @typedef {Record<string, any>} Definition the value of a shovel parameter */
@@ -41,13 +42,14 @@ const SHARDS_START = /** @type {const} */ ({ key: 'start', end: 'src', example: 
 const PARTITION_KEY = /** @type {const} */ ({ key: 'partition-key', label: 'Partition key', end: 'dest',
   example: '${header.customer}', hint: 'By default the message group, or else the routing key.' })
 const AMQP = ['local', 'amqp091', 'amqp10']
+const BROKERS = ['amqp091', 'amqp10', 'mqtt', 'openwire']
 
 /** @type {Input[]} */
 const INPUTS = [
   { key: 'uri', label: 'URI', protocols: ['amqp091', 'amqp10'], type: 'list',
-    example: 'amqps://user:${secret.NAME}@host' },
-  { key: 'uri', label: 'URI', protocols: ['mqtt'], type: 'list', example: 'mqtts://user:${secret.NAME}@host' },
-  { key: 'uri', label: 'URI', protocols: ['openwire'], type: 'list', example: 'ssl://user:${secret.NAME}@host' },
+    example: 'amqps://user@host' },
+  { key: 'uri', label: 'URI', protocols: ['mqtt'], type: 'list', example: 'mqtts://user@host' },
+  { key: 'uri', label: 'URI', protocols: ['openwire'], type: 'list', example: 'ssl://user@host' },
   { key: 'uri', label: 'Queue URL', protocols: ['sqs'], example: 'https://sqs.REGION.amazonaws.com/ACCOUNT/NAME' },
   { key: 'uri', label: 'Topic ARN', protocols: ['sns'], example: 'arn:aws:sns:REGION:ACCOUNT:NAME' },
   { key: 'uri', label: 'Stream ARN', protocols: KINESIS, example: 'arn:aws:kinesis:REGION:ACCOUNT:stream/NAME' },
@@ -99,9 +101,11 @@ const INPUTS = [
 function control({ label, example: placeholder, hint, type, suggests, checked }, before, vhost) {
   if (type === 'flag') return checkbox(label, { value: [checked ?? true, 'true'].includes(before), hint })
   const text = [before ?? ''].flat().join(', ')
-  const isHidden = type === 'secret' && text !== '' && !text.startsWith('${')
-  const plain = el('input', { value: text, placeholder, spellcheck: 'false', autocomplete: 'off',
-    type: isHidden ? 'password' : type === 'number' ? 'number' : null })
+  const isHidden = type === 'secret' && !isReference(text)
+  const plain = el('input', { value: text, placeholder, spellcheck: 'false',
+    autocomplete: isHidden ? 'new-password' : 'off', type: isHidden ? 'password' : type === 'number' ? 'number' : null })
+  // What is typed over a reference may be a key.
+  if (type === 'secret') plain.addEventListener('input', () => { plain.type = 'password' })
   const { node, input } = suggests ? picker(label, () => path`${suggests}/${vhost()}`, { value: text, hint })
     : { node: field(label, plain, hint), input: plain }
 
@@ -135,6 +139,7 @@ function endFields(end, rest, vhost) {
   const protocol = select({ oninput: show }, offered, chosen)
   const inputs = INPUTS.filter((input) => (input.end ?? end) === end).map((input) =>
     ({ ...input, ...control(input, input.protocols.includes(chosen) ? take(input) : undefined, vhost) }))
+  const password = passwordField()
   const ofStreams = inputs.filter((input) => input.argument)
   const streams = optional('Stream settings', ofStreams.some(({ value }) => value() !== undefined && value() !== false),
     ...ofStreams.map((input) => input.node))
@@ -144,6 +149,7 @@ function endFields(end, rest, vhost) {
     for (const { node, protocols, needs } of inputs) {
       node.hidden = !protocols.includes(protocol.value) || (needs !== undefined && !has(needs))
     }
+    password.node.hidden = !BROKERS.includes(protocol.value)
     streams.hidden = ofStreams.every(({ node }) => node.hidden)
   }
 
@@ -157,12 +163,15 @@ function endFields(end, rest, vhost) {
       keys[name] = argument ? { ...others[name], ...keys[name], [argument]: checked ?? value() }
         : checked ?? value()
     }
+    const uris = keys[`${end}-uri`]
+    if (uris && !password.node.hidden) keys[`${end}-uri`] = Array.isArray(uris) ? uris.map(password.addTo) : password.addTo(uris)
     return keys
   }
   for (const { node } of inputs) node.addEventListener('input', show)
   show()
   const title = end === 'src' ? 'Source' : 'Destination'
   const usual = inputs.filter((input) => !input.argument).map((input) => input.node)
+  usual.splice(inputs.findLastIndex(({ key, type }) => key === 'uri' && type === 'list') + 1, 0, password.node)
   return { node: section(title, field('Type', protocol), ...usual, streams), read }
 }
 
@@ -202,7 +211,8 @@ export async function editBridge(stored) {
         field('Filter', filter, 'A JMS selector, such as region = \'eu\'.'), more.node),
       actions(test, el('small', {}, 'The bridge runs with your permissions.')), result.node,
     ],
-    requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body(), ...createOrEdit(stored) }],
+    requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body(),
+      redacted: withoutSecrets(body()), ...createOrEdit(stored) }],
     done: stored ? 'Bridge saved.' : 'Bridge created.',
     then: stored ? undefined : () => { location.hash = link('bridges', vhost(), name.value) },
   })

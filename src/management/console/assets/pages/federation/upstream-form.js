@@ -6,6 +6,7 @@ import { notice } from '../../ui/card.js'
 import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, optional, row, vhostField } from '../../ui/form.js'
+import { passwordField, withoutSecrets } from '../../ui/secrets.js'
 import { inputFor } from '../policies/form.js'
 
 /** @typedef {import('../policies/keys.js').Key} Key */
@@ -43,7 +44,8 @@ export async function editUpstream(stored, isPaused) {
   const name = el('input', { required: true, value: stored?.name, autocapitalize: 'none', spellcheck: 'false' })
   const { uri = [], ...before } = stored?.value ?? {}
   const uris = el('textarea', { required: true, rows: 2, class: 'code', spellcheck: 'false',
-    placeholder: 'amqps://user:${secret.NAME}@host/vhost' }, [uri].flat().join('\n'))
+    placeholder: 'amqps://user@host/vhost' }, [uri].flat().join('\n'))
+  const password = passwordField()
   const groups = Object.entries(GROUPS).map(([title, keys]) => {
     const inputs = keys.map((key) => ({ name: key.name, ...inputFor(key, before[key.name] ?? undefined, vhost) }))
     const rows = inputs.flatMap((_, i) => i % 2 ? [] : [row(...inputs.slice(i, i + 2).map(({ node }) => node))])
@@ -54,7 +56,7 @@ export async function editUpstream(stored, isPaused) {
   const others = argumentsField('key', Object.fromEntries(unlabelled))
 
   function value() {
-    const lines = uris.value.split('\n').map((line) => line.trim()).filter(Boolean)
+    const lines = uris.value.split('\n').map((line) => line.trim()).filter(Boolean).map(password.addTo)
     const keys = inputs.map((input) => [input.name, input.value()]).filter(([, given]) => given !== null)
     return { ...others.value(), uri: lines.length === 1 ? lines[0] : lines, ...Object.fromEntries(keys) }
   }
@@ -63,12 +65,12 @@ export async function editUpstream(stored, isPaused) {
     content: [
       isPaused && notice('warning', 'This upstream is paused. Saving it also resumes it.'),
       place && row(field('Name', name), place.node),
-      field('URIs', uris, 'One per line, for the nodes of one broker.'),
+      field('URIs', uris, 'One per line, for the nodes of one broker.'), password.node,
       ...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node),
       el('small', {}, 'Its links run with your permissions on this broker.'),
     ],
     requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value), ...createOrEdit(stored),
-      body: /** @satisfies {Api.SetParameter} */ ({ value: value() }) }],
+      body: /** @satisfies {Api.SetParameter} */ ({ value: value() }), redacted: withoutSecrets({ value: value() }) }],
     done: stored ? 'Upstream saved.' : 'Upstream created. Select it in a policy to start its links.',
     then: stored ? undefined : () => { location.hash = `${link('federation')}?tab=upstreams` },
   })

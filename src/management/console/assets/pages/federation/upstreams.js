@@ -1,6 +1,6 @@
 // The Upstreams tab.
 
-import { get, path } from '../../api.js'
+import { path } from '../../api.js'
 import { el } from '../../dom.js'
 import { rate } from '../../format.js'
 import { need } from '../../permissions.js'
@@ -8,6 +8,7 @@ import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { localList } from '../../ui/list.js'
+import { getWithoutSecrets } from '../../ui/secrets.js'
 import { inVhost, linksOf, upstreamState } from './model.js'
 import { stateCell } from './state-cell.js'
 import { editUpstream, upstreamPath } from './upstream-form.js'
@@ -42,7 +43,7 @@ function controls({ vhost, name, paused }) {
   return actions(
     paused && button('Resume', () => resume(vhost, name), { tag, kind: 'quiet', name: `Resume ${name}`,
       needs: [need('change_upstream', { vhost, name })] }),
-    button('Edit', async () => editUpstream(await get(upstreamPath(vhost, name)), paused),
+    button('Edit', async () => editUpstream(await getWithoutSecrets(upstreamPath(vhost, name)), paused),
       { tag, kind: 'quiet', name: `Edit ${name}`, needs: [need('change_upstream', { vhost, name })] }),
     button('Delete', () => remove(vhost, name), { tag, kind: 'quiet danger', name: `Delete ${name}`,
       needs: [need('change_upstream', { vhost, name })] }))

@@ -10,6 +10,7 @@ import { emptyState, notice, slot, stack } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { checkbox, row } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
+import { withoutSecrets } from '../../ui/secrets.js'
 import { countOrDash, withoutOptions } from './model.js'
 import { answerNotice } from './switch-off.js'
 
@@ -63,7 +64,8 @@ export function startMigration() {
         field('Virtual host', vhost, 'Only for ActiveMQ.')),
       actions(check), preview.node,
     ],
-    requests: () => [{ method: 'POST', path: 'migration', body: body((text) => text), redacted: body(() => 'PASSWORD') }],
+    requests: () => [{ method: 'POST', path: 'migration', body: body((text) => text),
+      redacted: withoutSecrets(body(() => 'PASSWORD')) }],
   })
 }
 

@@ -8,6 +8,7 @@ import { actions, button } from '../../ui/button.js'
 import { notice } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { choice, optional, pairsField, picker, row, section, vhostField } from '../../ui/form.js'
+import { withoutSecrets } from '../../ui/secrets.js'
 import { withoutOptions } from './model.js'
 import { isAccepted, resultsTable } from './results.js'
 import { working } from './switch-off.js'
@@ -113,7 +114,7 @@ export async function startMoves() {
       preview.node,
     ],
     requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),
-      redacted: body(() => 'PASSWORD') }],
+      redacted: withoutSecrets(body(() => 'PASSWORD')) }],
     check: (/** @type {Api.StartMoveResult[][]} */ [results]) => whyNoneStarted(results),
     then: ([results]) => showResults(results, mode.value() === 'prepare' ? 'Prepared' : 'Started'),
   })

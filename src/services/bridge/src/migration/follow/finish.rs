@@ -114,7 +114,7 @@ impl Bridges {
             let finished_ms = Some(self.shared.env.now_ms());
             let finished =
                 Migration { origin, hold_seconds, started_ms, finished_ms, ..Migration::default() };
-            finished.store(operator).await?;
+            finished.store(&self.shared, operator).await?;
             Ok(result)
         })
     }

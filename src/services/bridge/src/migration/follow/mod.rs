@@ -89,7 +89,7 @@ impl Exclusive<'_> {
             return Ok(());
         }
         migration.manual = manual;
-        migration.store(operator).await
+        migration.store(&self.bridges.shared, operator).await
     }
 }
 
@@ -131,7 +131,7 @@ impl Bridges {
         let _exclusive = self.exclusive().await;
         let mut migration = self.shared.unfinished_migration().ok_or_else(not_running)?;
         if migration.manual.remove(&(vhost.to_owned(), name.to_owned())) {
-            return migration.store(operator).await;
+            return migration.store(&self.shared, operator).await;
         }
         match self.moves(Some(vhost), Some(name)).iter().any(|it| migration.covers(it)) {
             true => Ok(()),

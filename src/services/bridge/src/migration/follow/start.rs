@@ -222,7 +222,7 @@ impl Bridges {
             let migration = self.describe_migration(user, request)?;
             self.check_migration(user, operator, &migration).await?;
             let is_new = self.shared.unfinished_migration().is_none();
-            migration.store(operator).await?;
+            migration.store(&self.shared, operator).await?;
             if is_new {
                 tracks.clear();
                 *self.following.view.lock() = View::default();

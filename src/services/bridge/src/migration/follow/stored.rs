@@ -17,7 +17,7 @@ use crate::migration::Move;
 use crate::migration::definitions::add;
 use crate::remote::{Itself, Trust};
 use crate::stored::Key;
-use crate::supervisor::Shared;
+use crate::supervisor::{Bridges, Shared};
 
 /// The name of the move that is defined only to connect to the old broker.
 pub(super) const TEMPLATE: &str = "isthmus-migration";
@@ -52,11 +52,23 @@ fn key() -> SettingKey {
 
 impl Shared {
     pub(crate) fn migration(&self) -> Option<Migration> {
-        serde_json::from_value(convert::object(&*self.setting(&key())?)).ok()
+        serde_json::from_value(convert::object(&*self.opened_setting(&key())?)).ok()
     }
 
     pub(super) fn unfinished_migration(&self) -> Option<Migration> {
         self.migration().filter(|it| it.finished_ms.is_none())
+    }
+}
+
+impl Bridges {
+    pub(crate) async fn renew_migration_secrets(&self) -> Result<(), CommandError> {
+        let (broker, key) = (&self.shared.broker, key());
+        // The follower can hold the lock for long.
+        if self.shared.setting(&key).and_then(|it| broker.renewed_secrets(&key, &it)).is_none() {
+            return Ok(());
+        }
+        let _exclusive = self.exclusive().await;
+        broker.renew_secrets(|each| *each == key).await
     }
 }
 
@@ -86,10 +98,15 @@ impl User for ExternalAdministrator {
 }
 
 impl Migration {
-    pub(super) async fn store(&self, operator: &Client) -> Result<(), CommandError> {
+    pub(super) async fn store(
+        &self,
+        shared: &Shared,
+        operator: &Client,
+    ) -> Result<(), CommandError> {
         let mut fields = Map::new();
         add(&mut fields, json!(self));
-        operator.set(key(), Some(convert::table(fields))).await
+        let table = shared.broker.seal_secrets(&key(), convert::table(fields));
+        operator.set(key(), Some(table)).await
     }
 
     pub(super) fn state(&self, shared: &Shared) -> MigrationState {

@@ -1,0 +1,256 @@
+//! Where a definition has secrets, and to whom each is sent.
+//!
+//! Imported definitions are stored unchecked, so this also finds the password in an invalid URI.
+
+use std::ops::Range;
+
+use isthmus_model::{Table, Value};
+
+/// Stands for a secret. Firehose's destinations have the same one.
+pub const MASK: &str = "********";
+
+const AWS_SECRETS: [&str; 2] = ["aws-secret-access-key", "aws-session-token"];
+
+/// The keys that decide where an AWS end sends its requests, beside its URI.
+const AWS_ADDRESS: [&str; 6] = [
+    "aws-access-key-id",
+    "aws-region",
+    "aws-endpoint",
+    "aws-s3-endpoint",
+    "aws-ca-file",
+    "aws-allow-http",
+];
+
+/// The protocols that never use AWS's keys.
+const OTHER_PROTOCOLS: [&str; 5] = ["local", "amqp091", "amqp10", "mqtt", "openwire"];
+
+/// A password or a key in a definition.
+pub(super) struct Secret<'v> {
+    field: &'v str,
+    /// As it was written, with its percent escapes.
+    pub(super) text: &'v str,
+    /// Identifies each server that gets it. One AWS key can serve both ends of a bridge.
+    recipients: Vec<String>,
+}
+
+type Replace<'r> = &'r mut dyn FnMut(Secret<'_>) -> String;
+
+/// References to the secrets of the configuration are only names.
+fn is_secret(text: &str) -> bool {
+    !text.is_empty() && !(text.starts_with("${secret.") && text.ends_with('}'))
+}
+
+/// Where the host of a URI begins, and where its password is.
+fn login(uri: &str) -> (usize, Option<Range<usize>>) {
+    let start = uri.find("://").map_or(0, |at| at + 3);
+    let rest = &uri[start..];
+    let before_query = rest.split('?').next().unwrap_or_default();
+    let server = before_query.split('/').next().unwrap_or_default();
+    let has_valid_port = server.ends_with(']')
+        || server.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+    match before_query.rfind('@').or_else(|| rest.rfind('@').filter(|_| !has_valid_port)) {
+        Some(at) => (start + at + 1, rest[..at].find(':').map(|it| start + it + 1..start + at)),
+        None => (start, None),
+    }
+}
+
+/// The password of a URI, and that of its TLS key, which RabbitMQ has in the query.
+fn passwords(uri: &str) -> Vec<Range<usize>> {
+    let (host, password) = login(uri);
+    let mut all = Vec::from_iter(password);
+    let mut at = uri[host..].find('?').map_or(uri.len(), |it| host + it + 1);
+    for option in uri[at..].split('&') {
+        if let Some(text) = option.strip_prefix("password=") {
+            all.push(at + option.len() - text.len()..at + option.len());
+        }
+        at += option.len() + 1;
+    }
+    all.retain(|range| is_secret(&uri[range.clone()]));
+    all
+}
+
+fn with_passwords(uri: &str, mut replace: impl FnMut(usize, &str) -> String) -> String {
+    let (mut result, mut end) = (String::new(), 0);
+    for (number, range) in passwords(uri).into_iter().enumerate() {
+        result.push_str(&uri[end..range.start]);
+        end = range.end;
+        result.push_str(&replace(number, &uri[range]));
+    }
+    result + &uri[end..]
+}
+
+/// A URI without its passwords and its path. The query stays, because it has the TLS options.
+fn server_of(uri: &str) -> String {
+    let uri = with_passwords(uri, |_, _| MASK.to_owned());
+    let (login, rest) = uri.split_at(login(&uri).0);
+    let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+    format!("{login}{}?{query}", address.split('/').next().unwrap_or_default())
+}
+
+/// The ends that use `field`, which is the AWS key `name` for one end or for both.
+fn aws_recipients(keys: &Table, field: &str, name: &str) -> Vec<String> {
+    let get = |key: &str| keys.get(key).filter(|it| **it != Value::Null && it.as_str() != Some(""));
+    let recipient = |end: &str| {
+        let own = |key: &str| get(&format!("{end}-{key}"));
+        let protocol = own("protocol")?.as_str().filter(|it| !OTHER_PROTOCOLS.contains(it))?;
+        let is_used = if field == name { own(name).is_none() } else { field.starts_with(end) };
+        let server = match own("uri").and_then(Value::as_str) {
+            // Its partition, service and region decide the host.
+            Some(arn) if arn.starts_with("arn:") => {
+                Vec::from_iter(arn.split(':').take(4)).join(":")
+            }
+            Some(url) => server_of(url),
+            None => format!("{:?}", own("uri")),
+        };
+        let address = AWS_ADDRESS.map(|key| own(key).or_else(|| get(key)));
+        is_used.then(|| format!("{name} {protocol} {server} {address:?}"))
+    };
+    let all = Vec::from_iter(["src", "dest"].into_iter().filter_map(recipient));
+    if all.is_empty() { vec![field.to_owned()] } else { all }
+}
+
+fn replaced_in(value: &Value, field: &str, keys: &Table, replace: Replace<'_>) -> Value {
+    let has_uri = field.ends_with("uri")
+        || field.ends_with("endpoint")
+        || matches!(field, "from" | "management");
+    match value {
+        Value::Map(table) => {
+            let each = |(name, value): &(String, Value)| {
+                (name.clone(), replaced_in(value, name, table, replace))
+            };
+            Value::Map(Table(table.0.iter().map(each).collect()))
+        }
+        Value::List(items) => {
+            Value::List(items.iter().map(|it| replaced_in(it, field, keys, replace)).collect())
+        }
+        Value::String(uri) if has_uri => Value::String(with_passwords(uri, |number, text| {
+            let recipients = vec![format!("{number} {}", server_of(uri))];
+            replace(Secret { field, text, recipients })
+        })),
+        Value::String(text) if is_secret(text) => {
+            let Some(name) = AWS_SECRETS.iter().find(|name| field.ends_with(**name)) else {
+                return value.clone();
+            };
+            let recipients = aws_recipients(keys, field, name);
+            Value::String(replace(Secret { field, text, recipients }))
+        }
+        _ => value.clone(),
+    }
+}
+
+/// The value of `field` with each secret replaced, always in the same order.
+pub(super) fn replaced(value: &Value, field: &str, replace: Replace<'_>) -> Value {
+    replaced_in(value, field, &Table::default(), replace)
+}
+
+/// The field, text and recipients of each secret.
+pub(super) fn all(definition: &Value) -> Vec<(String, String, Vec<String>)> {
+    let mut all = Vec::new();
+    replaced(definition, "", &mut |Secret { field, text, recipients }| {
+        all.push((field.to_owned(), text.to_owned(), recipients));
+        String::new()
+    });
+    all
+}
+
+/// A definition as it may be shown.
+pub fn masked(definition: &Value) -> Value {
+    replaced(definition, "", &mut |_| MASK.to_owned())
+}
+
+/// The first field of a definition that has [`MASK`] instead of its secret.
+pub fn missing(definition: &Value) -> Option<String> {
+    all(definition).into_iter().find(|(_, text, _)| text == MASK).map(|(field, ..)| field)
+}
+
+/// `new`, with each [`MASK`] replaced by the secret that `old` sends to the same server.
+///
+/// # Errors
+/// If there is none. Otherwise whoever may edit a definition could have its secret sent to them.
+pub fn completed(new: &Value, old: Option<&Value>) -> Result<Value, String> {
+    let result = match old {
+        Some(old) if masked(old) == *new => old.clone(),
+        _ => {
+            let stored = old.map(all).unwrap_or_default();
+            replaced(new, "", &mut |secret| {
+                let usable = stored.iter().filter(|(_, _, recipients)| {
+                    secret.text == MASK
+                        && secret.recipients.iter().all(|it| recipients.contains(it))
+                });
+                let best = usable.min_by_key(|(field, ..)| field != secret.field);
+                best.map_or(secret.text, |(_, text, _)| text.as_str()).to_owned()
+            })
+        }
+    };
+    match missing(&result) {
+        None => Ok(result),
+        Some(field) => Err(format!(
+            "'{field}' has {MASK} instead of its password or key, and none is stored for this \
+             address and user; replace the asterisks with the secret"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn definition(keys: &[(&str, &str)]) -> Value {
+        let entry = |(key, text): &(&str, &str)| (key.to_string(), Value::String(text.to_string()));
+        Value::Map(Table(keys.iter().map(entry).collect()))
+    }
+
+    #[test]
+    fn only_passwords_are_masked() {
+        for (uri, expected) in [
+            ("amqp://u:p%40w@host:1/v?heartbeat=5", "amqp://u:********@host:1/v?heartbeat=5"),
+            ("amqp://u:a:b@c@[::1]", "amqp://u:********@[::1]"),
+            ("amqp://u:a/b@host", "amqp://u:********@host"),
+            ("amqp://u:a?b@host", "amqp://u:********@host"),
+            ("u:p@host", "u:********@host"),
+            ("amqps://host:1?password=a@b&x=y", "amqps://host:1?password=********&x=y"),
+            ("amqp://u:${secret.a}@host", "amqp://u:${secret.a}@host"),
+            ("amqp://u:@host", "amqp://u:@host"),
+            ("amqp://u@host:5672/v", "amqp://u@host:5672/v"),
+            ("arn:aws:sns:eu-west-1:1:t", "arn:aws:sns:eu-west-1:1:t"),
+        ] {
+            let (plain, hidden) = (definition(&[("uri", uri)]), definition(&[("uri", expected)]));
+            assert_eq!(masked(&plain), hidden);
+            assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
+        }
+    }
+
+    #[test]
+    fn a_password_stays_with_its_server_and_user() {
+        let old = definition(&[("src-uri", "amqps://u:pw@host/a")]);
+        let keep = |uri| completed(&definition(&[("src-uri", uri)]), Some(&old));
+        let kept = definition(&[("src-uri", "amqps://u:pw@host/b")]);
+        assert_eq!(keep("amqps://u:********@host/b"), Ok(kept));
+        for uri in [
+            "amqps://u:********@other/a",
+            "amqps://u:********@host:1/a",
+            "amqp://u:********@host/a",
+            "amqps://v:********@host/a",
+            "amqps://u:********@host/a?server_name_indication=other",
+        ] {
+            assert!(keep(uri).is_err_and(|error| error.contains("'src-uri'")), "{uri}");
+        }
+    }
+
+    #[test]
+    fn an_aws_key_stays_with_its_endpoint() {
+        let to_sqs = |more: &[(&str, &str)]| {
+            definition(
+                &[&[("dest-protocol", "sqs"), ("dest-uri", "https://host/1/q")], more].concat(),
+            )
+        };
+        let old = to_sqs(&[("aws-secret-access-key", "key")]);
+        let keep = |more: &[(&str, &str)]| completed(&to_sqs(more), Some(&old));
+        let own = "dest-aws-secret-access-key";
+        assert_eq!(keep(&[(own, MASK)]), Ok(to_sqs(&[(own, "key")])));
+        assert!(keep(&[(own, MASK), ("aws-endpoint", "https://other")]).is_err());
+        assert!(keep(&[("aws-session-token", MASK)]).is_err());
+        let source = [("src-protocol", "sqs"), ("src-uri", "https://other/1/q")];
+        assert!(keep(&[source[0], source[1], ("aws-secret-access-key", MASK)]).is_err());
+    }
+}
