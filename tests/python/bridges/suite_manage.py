@@ -95,7 +95,7 @@ def test_a_deleted_bridge_leaves_its_backlog_at_another_broker(near: Site, far: 
     near.wait(name, "paused")
     (queue,) = own_queues()
     until(lambda: far.api("GET", f"queues/%2F/{queue}")["consumers"] == 0)
-    far.fill(queue, numbers(5))
+    far.publish(name, numbers(5), "amq.topic")
     near.api("DELETE", f"parameters/shovel/%2F/{name}")
     until(lambda: not is_bound())
     assert far.count(queue) == 5
