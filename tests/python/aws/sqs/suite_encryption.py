@@ -31,6 +31,7 @@ QUIET = to_bucket("quiet", BufferingHints=LONG_BUFFERING)
 # Nothing is delivered within the tests, so no storage listens there.
 FIREHOSE = settings("http://127.0.0.1:9")
 REQUIRED = {"aws.require_encryption": "true"}
+TEST_MODE = {"aws.test_mode": "true", "aws.firehose.credentials": "default"}
 PLAIN_BROKER = pytest.mark.single_node("needs a broker without encryption at rest")
 
 
@@ -328,7 +329,7 @@ def test_required_encryption_refuses_imports_but_not_an_undo(
 
 @PLAIN_BROKER
 def test_test_mode_returns_what_was_requested(tmp_path: Path, name: str) -> None:
-    with Broker(tmp_path / "data", FIREHOSE | {"aws.test_mode": "true"}) as broker:
+    with Broker(tmp_path / "data", FIREHOSE | TEST_MODE) as broker:
         clients = Clients(broker)
         clients.create(name)
         assert clients.attributes(name) == {SSE: "false"}
