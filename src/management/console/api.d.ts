@@ -2021,6 +2021,13 @@ export interface ImportPreview {
   removed_passwords: string[]
   /** Whether it would leave no local administrator with a password. */
   removes_last_administrator: boolean
+  /**
+   * The users whose password it would set, and which cannot be compared, because the broker has
+   * replaced their imported hash.
+   *
+   * @default []
+   */
+  unchecked_passwords: string[]
   /** Fields that the import would ignore. */
   unknown_fields: LeftOut[]
 }
@@ -3746,13 +3753,13 @@ export interface SetPermission {
   configure: string
   /**
    * MQTT topic filters that the user may publish to, with the variables `{username}` and
-   * `{client_id}`.
+   * `{client_id}`. To replace filters with patterns that allow all topics, send an empty list.
    */
-  publish?: string[]
+  publish?: string[] | null
   /** A regular expression for the names that the user may consume or bind from. */
   read: string
-  /** MQTT topic filters that the user may subscribe to, with the same variables. */
-  subscribe?: string[]
+  /** MQTT topic filters that the user may subscribe to, in the same form. */
+  subscribe?: string[] | null
   /** The exchange of the filters; defaults to the setting `mqtt.exchange`. */
   topic_exchange?: string | null
   /** A regular expression for the names that the user may publish or bind to. */
