@@ -163,6 +163,7 @@ fn configuration_errors_are_named() {
     let ldap = "[auth]\nbackends = [\"internal\", \"ldap\"]\n[auth.ldap]\n";
     let servers = "servers = [\"ldaps://localhost\"]\nuser_dn_pattern = \"uid=${username},dc=x\"\n";
     let queries = "vhost_access_query = { in_group = \"cn=${vhost},dc=x\" }\n\
+                   resource_access_query = { constant = true }\n\
                    tag_queries = { management = { constant = true } }\n";
     assert_eq!(check(&format!("{ldap}{servers}{queries}")), "FILE: ok\n");
     for (text, expected) in [
@@ -189,6 +190,11 @@ fn configuration_errors_are_named() {
         (
             "[auth.oauth2]\nalgorithms = [\"RS255\"]".to_owned(),
             "auth.oauth2.algorithms: unknown word `RS255`; did you mean `",
+        ),
+        (format!("{ldap}{servers}"), "auth.ldap.vhost_access_query: must be set"),
+        (
+            format!("{ldap}{servers}vhost_access_query = {{ constant = true }}"),
+            "auth.ldap.resource_access_query: must be set",
         ),
         (format!("{ldap}starttls = true"), "auth.ldap.servers: servers is empty"),
         (

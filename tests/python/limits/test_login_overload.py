@@ -20,12 +20,14 @@ from rawopenwire import OpenWire
 from rawstomp import Stomp
 from test_mqtt import api
 
+EVERYONE = {f"auth.ldap.{name}_access_query": "{constant=true}" for name in ("vhost", "resource")}
+
 
 def test_every_protocol_reports_a_backend_outage_as_temporary(tmp_path):
     with socket.socket() as down:
         down.bind(("127.0.0.1", 0))
         settings = {"auth.backends": "internal,ldap",
-                    "auth.ldap.servers": f"ldap://127.0.0.1:{down.getsockname()[1]}"}
+                    "auth.ldap.servers": f"ldap://127.0.0.1:{down.getsockname()[1]}"} | EVERYONE
         with Broker(tmp_path / "data", settings) as broker:
             port = broker.ports["any"]
             for version, reason in [(4, 3), (5, 0x88)]:
@@ -51,7 +53,7 @@ def test_waiting_for_a_backend_does_not_use_up_the_handshake_timeout(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         settings = {"auth.backends": "ldap,internal", "limits.handshake_timeout": "2s",
                     "auth.ldap.timeout": "2500ms",
-                    "auth.ldap.servers": f"ldap://127.0.0.1:{silent.getsockname()[1]}"}
+                    "auth.ldap.servers": f"ldap://127.0.0.1:{silent.getsockname()[1]}"} | EVERYONE
         with Broker(tmp_path / "data", settings) as broker, ThreadPoolExecutor(5) as pool:
             port = broker.ports["any"]
             logins = [

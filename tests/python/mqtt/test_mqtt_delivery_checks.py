@@ -105,6 +105,7 @@ def test_deliveries_wait_for_a_backend_and_survive_its_outage(tmp_path: Path) ->
         settings |= {
             "auth.backends": "internal,http",
             "auth.http.cache": "0s",
+            "auth.http.http_method": "get",
             "mqtt.authorize_deliveries": "true",
         }
         with Broker(tmp_path / "data", settings) as broker, connect(broker, "guest") as writer:

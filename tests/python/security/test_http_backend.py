@@ -95,7 +95,7 @@ def service() -> Iterator[Service]:
 def ports(service: Service, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, int]]:
     config = "auth_backends.1 = http\nauth_http.http_method = post\n"
     config += "".join(f"auth_http.{path}_path = {service.url}/{path}\n" for path in PATHS)
-    directory, settings = tmp_path_factory.mktemp("http"), service.settings(http_method="post")
+    directory, settings = tmp_path_factory.mktemp("http"), service.settings()
     with isthmus_or_rabbitmq(directory, settings, "rabbitmq_auth_backend_http", config) as ports:
         yield ports
 
@@ -177,7 +177,7 @@ def test_tags_admit_to_the_management_api(ports: dict[str, int], name: str) -> N
 
 
 def test_it_fails_closed_and_logs_no_password(tmp_path: Path) -> None:
-    with Service() as service, Broker(tmp_path, service.settings()) as broker:
+    with Service() as service, Broker(tmp_path, service.settings(http_method="get")) as broker:
         port = broker.ports["amqp"]
         for response in [(500, "allow"), (302, "allow"), (200, "ok"), (200, "allow " * 9999)]:
             service.decide = decide

@@ -57,6 +57,19 @@ def expired_ca(tmp_path):
     return pki.trusting(pki.ca, pki.factory("old factory", valid_s=EXPIRED))
 
 
+def test_backends_that_relied_on_old_defaults_are_named(tmp_path):
+    data = unpack("format-6-flags-off", tmp_path)
+    settings = {"auth.backends": "ldap,http", "auth.ldap.servers": "ldap://127.0.0.1:9"}
+    settings |= {f"auth.http.{it}_path": "http://127.0.0.1:9/" for it in ("user", "vhost", "resource")}
+    report = check(data, *options(settings), status=1)
+    (refusal,) = report["refusals"]
+    assert refusal.startswith("auth.ldap.vhost_access_query: must be set")
+    assert "set both to { constant = true }" in refusal
+    assert "accepts POST" in details(report, "review")["auth.http.http_method"]
+    settings |= {f"auth.ldap.{it}_access_query": "{constant=true}" for it in ("vhost", "resource")}
+    assert check(data, *options(settings))["refusals"] == []
+
+
 @pytest.mark.parametrize("name", ["format-2", "format-3", "format-5-backup", "format-6-flags-off"])
 def test_old_data_is_described_and_not_changed(tmp_path, name):
     data = unpack(name, tmp_path)

@@ -21,6 +21,9 @@ QUERY = {"in_group": "cn=admins,dc=example,dc=com"}
 # The changelog lists these.
 NEW_DEFAULTS = {
     "amqp.deduplicate_while_queued",
+    "auth.http.http_method",
+    "auth.ldap.resource_access_query",
+    "auth.ldap.vhost_access_query",
     "aws.firehose.backlog_bytes",
     "aws.sns.sign_for_queues",
     "mqtt.queue_bytes_max",

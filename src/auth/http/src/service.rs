@@ -123,6 +123,10 @@ fn verdict(endpoint: Endpoint, status: StatusCode, body: &str) -> Result<Verdict
         200 | 201 => {}
         // Some services refuse this way. Their clients must not be told to retry.
         400 | 401 | 403 => return Ok(Verdict::Deny(format!("HTTP status {status}"))),
+        405 => {
+            let why = format!("the service responded with HTTP status {status}");
+            return Err(Unavailable(format!("{why}; check auth.http.http_method")));
+        }
         _ => return Err(Unavailable(format!("the service responded with HTTP status {status}"))),
     }
     let (word, rest) = body.trim().split_once(char::is_whitespace).unwrap_or((body.trim(), ""));

@@ -199,6 +199,17 @@ fn ldap_queries_are_translated_or_grant_nothing() {
 }
 
 #[test]
+fn the_defaults_of_backends_are_written_out() {
+    let conf = "auth_backends.1 = ldap\nauth_backends.2 = http\nauth_ldap.servers.1 = dc\n";
+    let plan = plan(&[("rabbitmq.conf", conf)]);
+    for name in ["vhost", "resource", "topic"] {
+        let query = setting(&plan, &format!("auth.ldap.{name}_access_query"));
+        assert_eq!(query, json!({ "constant": true }));
+    }
+    assert_eq!(setting(&plan, "auth.http.http_method"), json!("get"));
+}
+
+#[test]
 fn a_static_shovel_from_an_exchange_becomes_a_parameter() {
     let advanced = r##"[{rabbitmq_shovel, [{shovels, [{up, [
         {source, [{uris, ["amqp://"]}, {queue, <<>>}, {declarations, [{'queue.declare', [{exclusive, true}]},

@@ -14,9 +14,9 @@ settings! {
     /// An HTTP service that speaks the protocol of RabbitMQ's HTTP backend; used if auth.backends
     /// contains "http". See docs/guides/auth-backends.md.
     struct AuthHttp in "auth.http" {
-        /// "get" or "post". With "get", passwords are in the URL, and so in the service's access
-        /// log.
-        http_method: Method = "get";
+        /// "post", or "get" for a service that accepts nothing else. With "get", passwords are in
+        /// the URL, and so in the service's access log.
+        http_method: Method = "post";
         /// The URL for logins.
         user_path: String = "";
         /// The URL for virtual hosts.

@@ -1,6 +1,7 @@
 //! `auth.backends`, `[auth.oauth2]` and `[auth.ldap]`: what verifies logins.
 
 use std::collections::BTreeMap;
+use std::iter::zip;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -11,7 +12,7 @@ use super::TimeSpan;
 use super::checks::REQUEST_TIMEOUT;
 use super::declare::settings;
 use super::keys::nearest;
-use super::structured::Structured;
+use super::structured::{Structured, given};
 use super::value::{Setting, Value, read_word};
 
 /// An authentication backend.
@@ -196,11 +197,12 @@ settings! {
         group_lookup_base: String = "";
         /// A query for each tag: { administrator = { in_group = "cn=admins,dc=example,dc=com" } }.
         tag_queries: Structured<BTreeMap<String, Query>> = {};
-        /// The query for access to a virtual host.
-        vhost_access_query: Structured<Query> = { constant = true };
-        /// The query for a permission on a queue or an exchange.
-        resource_access_query: Structured<Query> = { constant = true };
-        /// The query for a permission on an exchange with a routing key.
+        /// The query for access to a virtual host. It must be set; { constant = true } admits
+        /// everyone in the directory.
+        vhost_access_query: AccessQuery = {};
+        /// The query for a permission on a queue or an exchange. It must be set too.
+        resource_access_query: AccessQuery = {};
+        /// The query that narrows a permission on an exchange to some routing keys.
         topic_access_query: Structured<Query> = { constant = true };
         /// How long results are cached; "0s" turns caching off.
         cache: TimeSpan = "30s", range("0s"..="1d");
@@ -208,6 +210,17 @@ settings! {
 }
 
 impl Ldap {
+    /// The queries without which the backend does not start.
+    pub(crate) const ACCESS_QUERIES: [&str; 2] =
+        ["auth.ldap.vhost_access_query", "auth.ldap.resource_access_query"];
+
+    /// The problem if one of them is missing.
+    pub(crate) const NO_ACCESS_RULES: &str = "must be set, because a login does not say what a user \
+        may do. In [auth.ldap], write for example vhost_access_query = { in_group = \
+        \"cn=${vhost}-users,ou=groups,dc=example,dc=com\" } and resource_access_query = { match = \
+        [\"${name}\", \"^${username}-\"] }. To allow everyone in the directory everything, set both \
+        to { constant = true }. See docs/guides/auth-backends.md";
+
     /// The settings of the LDAP client.
     pub(crate) fn config(&self) -> isthmus_ldap::Config {
         isthmus_ldap::Config {
@@ -222,8 +235,8 @@ impl Ldap {
             other_bind: self.bind(self.other_bind),
             group_lookup_base: text(&self.group_lookup_base),
             tag_queries: self.tag_queries.0.clone(),
-            vhost_access_query: self.vhost_access_query.0.clone(),
-            resource_access_query: self.resource_access_query.0.clone(),
+            vhost_access_query: self.vhost_access_query.or_nobody(),
+            resource_access_query: self.resource_access_query.or_nobody(),
             topic_access_query: self.topic_access_query.0.clone(),
             cache_seconds: self.cache.0.as_secs(),
         }
@@ -248,7 +261,11 @@ impl Ldap {
             let message = "must be set, as a bind is \"account\"".to_owned();
             return Some(("auth.ldap.account_dn", message));
         }
-        let error = self.config().validate().err()?;
+        let Err(error) = self.config().validate() else {
+            let queries = [&self.vhost_access_query, &self.resource_access_query];
+            let (key, _) = zip(Self::ACCESS_QUERIES, queries).find(|(_, it)| it.0.is_none())?;
+            return Some((key, Self::NO_ACCESS_RULES.to_owned()));
+        };
         let key = match error {
             ConfigError::NoServer | ConfigError::Server(_) => "auth.ldap.servers",
             ConfigError::StartTls(_) => "auth.ldap.starttls",
@@ -262,6 +279,26 @@ impl Ldap {
             }
         };
         Some((key, error.to_string()))
+    }
+}
+
+/// A query that has no default. An empty table means that it is not set.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct AccessQuery(Option<Query>);
+
+impl AccessQuery {
+    fn or_nobody(&self) -> Query {
+        self.0.clone().unwrap_or(Query::Constant(false))
+    }
+}
+
+impl Setting for AccessQuery {
+    fn read(value: &Value) -> Result<Self, String> {
+        match value {
+            Value::Given(text) => Self::read(&given(text)?),
+            Value::Table(entries) if entries.is_empty() => Ok(Self(None)),
+            query => Structured::read(query).map(|query| Self(Some(query.0))),
+        }
     }
 }
 

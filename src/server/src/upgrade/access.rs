@@ -9,7 +9,7 @@ use isthmus_broker::{Access as _, Settings};
 use isthmus_model::{Action, Resource, SettingKind};
 use isthmus_upgrade::{Notice, Review, Route};
 
-use crate::config::{Backend, Config};
+use crate::config::{Backend, Config, Ldap, Problem, Sources};
 
 /// The routes and policies that a user could have created, but cannot today.
 pub(super) fn routes_and_policies(review: Review<'_>, settings: &Settings) -> Vec<Notice> {
@@ -78,6 +78,33 @@ fn is_limited(directory: &Directory, user: &Arc<str>, vhost: &Arc<str>) -> bool 
         && !(covers_all(Action::Read)
             && covers_all(Action::Write)
             && directory.topics(user, vhost).is_none())
+}
+
+/// The configuration, and the refusal of a start if its LDAP backend has no access rules. Earlier
+/// releases started without them, so the rest of the check must still run.
+pub(super) fn load_config(sources: &Sources) -> Result<(Config, Vec<String>), Vec<Problem>> {
+    match crate::source::load(sources) {
+        Err(problems) if problems.iter().all(|it| it.message == Ldap::NO_ACCESS_RULES) => {
+            let mut sources = sources.clone();
+            sources.set.extend(Ldap::ACCESS_QUERIES.map(|key| format!("{key}={{constant=false}}")));
+            let refusals = problems.iter().map(|it| format!("{}: {}.", it.key, it.message));
+            Ok((crate::source::load(&sources)?, refusals.collect()))
+        }
+        loaded => Ok((loaded?, Vec::new())),
+    }
+}
+
+/// Earlier releases asked the HTTP backend with GET by default.
+pub(super) fn http_method(config: &Config) -> Option<Notice> {
+    let posts = config.auth.http.http_method == isthmus_auth_http::Method::Post;
+    (posts && config.auth.backends.0.contains(&Backend::Http)).then(|| Notice {
+        action: isthmus_upgrade::Action::Review,
+        object: "auth.http.http_method".to_owned(),
+        detail:
+            "The default is now \"post\", which keeps passwords out of URLs. If the setting is \
+                 not in your configuration, check that the service accepts POST, or set \"get\"."
+                .to_owned(),
+    })
 }
 
 /// The scopes in the configuration that lose topics.

@@ -84,7 +84,7 @@ fn conversions_of(file: &Path) -> Result<Vec<Notice>, String> {
 }
 
 fn check_data(sources: &Sources, key_file: Option<&Path>) -> Result<Report, String> {
-    let config = crate::source::load(sources)
+    let (config, refusals) = access::load_config(sources)
         .map_err(|problems| Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n"))?;
     // A key service must not be asked with the host's credentials in test mode.
     crate::test_mode::enter(&config);
@@ -93,6 +93,7 @@ fn check_data(sources: &Sources, key_file: Option<&Path>) -> Result<Report, Stri
         path: config.data_dir().display().to_string(),
         format: Some(stored.ledger.format()),
         is_cluster_member: stored.has_peers,
+        refusals,
         ..Report::default()
     };
     if let Some(review) = Review::of(&stored.ledger) {
@@ -103,11 +104,12 @@ fn check_data(sources: &Sources, key_file: Option<&Path>) -> Result<Report, Stri
         report.notices = conversion.notices().to_vec();
         report.notices.extend(access::routes_and_policies(review, stored.ledger.settings()));
         report.notices.extend(access::scopes(review, &config));
+        report.notices.extend(access::http_method(&config));
         report.notices.extend(variables(review, &config, sources));
         report.behaviour_changes = review.behaviour_changes();
         if config.tls.is_on() {
             let tls = Tls::load(&config).map_err(|error| error.to_string())?;
-            report.refusals = expired_cas::refusals(review, &tls);
+            report.refusals.extend(expired_cas::refusals(review, &tls));
         }
         report.not_checked = not_checked(review, &config);
     }

@@ -23,9 +23,17 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) -> bool {
             }
             Some("internal") => Ok(("internal", Outcome::Same, "")),
             Some("ldap") => ldap::plan(source, plan).map(|()| {
-                ("ldap", Outcome::Changed, "; a query that the files do not set allows everything")
+                let more = "; as in RabbitMQ, a query that the files do not set allows everything, \
+                            and is written as { constant = true }";
+                ("ldap", Outcome::Changed, more)
             }),
-            Some("http") => http(source, plan).map(|()| ("http", Outcome::Same, "")),
+            Some("http") => http(source, plan).map(|()| {
+                let more = match source.text("auth_http.http_method") {
+                    Some("post") => "",
+                    _ => "; as in RabbitMQ, the method is get, which puts passwords into URLs",
+                };
+                ("http", Outcome::Same, more)
+            }),
             Some("oauth2" | "oauth") => {
                 oauth2(source, plan).map(|()| ("oauth2", Outcome::Same, ""))
             }
@@ -110,6 +118,8 @@ fn http(source: &Source, plan: &mut Plan) -> Result<(), &'static str> {
     if !matches!(source.text("auth_http.http_method"), None | Some("get" | "post")) {
         return Err("http_method must be get or post");
     }
+    // RabbitMQ's default. The service may accept nothing else.
+    plan.set("auth.http.http_method", "get");
     let names = "http_method user_path vhost_path resource_path topic_path ssl_options.cacertfile=ca_file \
                  ssl_options.certfile=certificate ssl_options.keyfile=key";
     copy(source, "auth_http", "auth.http", names, plan);

@@ -66,6 +66,10 @@ fn binds(source: &Source, plan: &mut Plan) -> Result<(), &'static str> {
 }
 
 fn queries(source: &Source, has_base: bool, plan: &mut Plan) {
+    // RabbitMQ's defaults, which the source's own queries replace.
+    for name in ["vhost", "resource", "topic"] {
+        plan.set(&format!("auth.ldap.{name}_access_query"), table([("constant", true.into())]));
+    }
     for (name, entry) in source.below("auth_ldap.queries") {
         let term = entry.text().and_then(|text| erlang::parse(text).ok());
         let (setting, translated, refusal) = match name {
