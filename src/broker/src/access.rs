@@ -115,6 +115,12 @@ pub trait User: Send + Sync {
         None
     }
 
+    /// Whether the login from `peer` would now be refused, for example after a password change.
+    fn is_withdrawn(&self, peer: &Peer) -> bool {
+        let _ = peer;
+        false
+    }
+
     /// What he may do in `vhost`. Dropping the future gives it up.
     fn enter(&self, vhost: &Arc<str>) -> Entering;
 

@@ -339,9 +339,7 @@ impl Connection {
             && expiry.as_mut().poll(cx).is_ready()
         {
             rare.expiry = None;
-            self.closed_by_broker(CloseReason::Expired);
-            self.session.handle_event(now, Event::Closed(CloseReason::Expired));
-            self.leave_with_last_words(cx);
+            self.close_expired(cx);
             moved = true;
         }
         moved |= self.session.poll_shared(cx);

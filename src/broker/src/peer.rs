@@ -120,7 +120,7 @@ pub struct CertificateIdentity {
     pub expiring_ca: Option<Box<str>>,
     /// The CA certificates that its verification may have used.
     pub chain: Arc<[ChainLink]>,
-    /// A digest of the revocation lists and pins that it was verified with.
+    /// A digest of the CAs, revocation lists and pins that it was verified with.
     pub verified_with: Option<u64>,
 }
 
@@ -131,6 +131,8 @@ pub struct ChainLink {
     pub ca: [u8; 32],
     /// Whether this CA has issued the client's certificate.
     pub is_direct: bool,
+    /// Whether it was in `tls.client_ca`, and not sent by the client.
+    pub is_configured: bool,
     /// As [`CertificateIdentity::issuer`].
     pub issuer: String,
     /// As [`CertificateIdentity::issuer_key`].

@@ -195,7 +195,7 @@ pub(crate) fn why_closed(reason: CloseReason) -> &'static str {
         CloseReason::Shutdown => "the broker is shutting down",
         CloseReason::NotLeader => "this node is no longer the leader",
         CloseReason::Forced => "an operator closed the connection",
-        CloseReason::Expired => "the client's credentials have expired",
+        CloseReason::Expired => "the client's credentials have expired or were changed",
         CloseReason::Revoked => "the certificate of the client has been revoked",
         CloseReason::PermissionRevoked => "a permission has been revoked",
         CloseReason::TakenOver => "another connection has opened the client's session",

@@ -50,6 +50,7 @@ mod topology;
 pub mod trash;
 mod two_phase;
 mod typed;
+pub mod users;
 mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};

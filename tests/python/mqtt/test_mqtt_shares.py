@@ -250,6 +250,7 @@ def test_an_oversized_packet_names_its_client(tmp_path: Path) -> None:
 def test_a_publish_is_not_acknowledged_while_its_permission_is_unknown(tmp_path: Path) -> None:
     class Backend(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
+            self.rfile.read(int(self.headers.get("content-length", 0)))
             self.send_response(500 if self.path.startswith("/topic") else 200)
             self.send_header("content-length", "5")
             self.end_headers()
@@ -310,10 +311,9 @@ def test_qos_0_subscriptions_follow_the_setting_for_offline_clients(tmp_path: Pa
                 assert camera.receives_nothing()
 
 
-def test_a_finding_names_a_client_that_a_deleted_users_session_locks_out(tmp_path: Path) -> None:
+def test_a_finding_names_a_client_that_another_users_session_locks_out(tmp_path: Path) -> None:
     with fleet(tmp_path, {}) as broker:
         connect(broker, "camera", "device", lasts_s=600).disconnect()
-        api(broker, "DELETE", "users/camera")
         assert connect(broker, "pump", "device").reason == 0x87
         eventually(lambda: "Client device (user pump)" in findings(broker, "session_conflict"))
         assert "belongs to user camera" in findings(broker, "session_conflict")

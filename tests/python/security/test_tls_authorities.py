@@ -1,4 +1,4 @@
-"""Revoked and expired CAs, and client certificates that expire while their clients are connected."""
+"""Revoked, removed and expired CAs, and client certificates that expire while their clients are connected."""
 
 import ssl
 import time
@@ -34,6 +34,11 @@ class Factories(Pki):
         own = self.issue("device", issuer=issuer, **options)
         own.pem.write_text("".join(each.pem.read_text() for each in (own, *chain)))
         return self.context(own, tls)
+
+    def trust_only(self, broker: Broker, *cas: Identity) -> None:
+        reloads = broker.log().count("certificates reloaded")
+        self.trusting(*cas)
+        eventually(lambda: broker.log().count("certificates reloaded") > reloads)
 
     def withdraw(self, broker: Broker, *identities: Identity) -> None:
         reloads = broker.log().count("certificates reloaded")
@@ -94,6 +99,30 @@ def test_a_revoked_ca_admits_nobody(pki: Factories, place: str) -> None:
             return "issued under a revoked CA" in str(api(broker, "refused-clients"))
 
         eventually(is_explained)
+        assert admits(broker, pki.device(other))
+
+
+@pytest.mark.parametrize("place", ["issuer", "root", "beside another", "legacy"])
+def test_removing_a_ca_disconnects_its_clients(pki: Factories, place: str) -> None:
+    removed, other = pki.factory("removed", is_self_signed=True), pki.factory("other")
+    line = pki.factory("line", issuer=removed)
+    context = {
+        "issuer": pki.device(removed, tls=TLS12),
+        "root": pki.device(line, line),
+        "beside another": pki.device(line, line, other),
+        "legacy": pki.device(removed, version=1),
+    }[place]
+    settings = pki.trusting(pki.ca, other, removed) | TICKETS
+    settings["tls.legacy_client_certificates"] = str(place == "legacy").lower()
+    with Broker(pki.directory / "data", settings) as broker:
+        add_users(broker, "device")
+        with connect(broker, context) as lost, connect(broker, pki.device(other)) as kept:
+            session = lost.socket.session
+            # A CA that is listed itself does not need its root.
+            pki.trust_only(broker, other)
+            assert lost.read() is None
+            assert kept.ping()
+        eventually(lambda: not admits(broker, context, session=session))
         assert admits(broker, pki.device(other))
 
 

@@ -326,7 +326,7 @@ impl Checker {
         let user = user::definition(&self.existing.hashing, before.as_deref(), name, body);
         let mut user = user.map_err(|error| invalid(error.to_string()))?;
         if let Some(before) = before.filter(|_| omits_password || unusable.is_some()) {
-            user.password_hash = before.password_hash.clone();
+            (user.password_hash, user.stamp) = (before.password_hash.clone(), before.stamp);
         }
         if let Some(reason) = unusable {
             let action = "set a password with PUT /api/users/NAME";

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_auth::{AccessKeys, StoredAccessKey};
+use isthmus_auth::{AccessKeys, StoredAccessKey, User};
 use isthmus_broker::{Definition, Settings};
 use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
@@ -42,6 +42,7 @@ async fn restore(
     // Settings must not change between the check and the restore.
     let _guard = target.settings_lock.lock().await;
     let settings = target.inspect(|shard| shard.ledger().settings().clone()).await?;
+    let deleted = Vec::from_iter(deleted.into_iter().map(without_logins));
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
     let mut left_out = Vec::new();
     let [mut first, mut exchanges, mut queues, mut bindings, mut last] =
@@ -53,7 +54,11 @@ async fn restore(
                 (&mut first, Change::Manage(ManageOp::DeclareVhost { name }))
             }
             // An undo that was interrupted has brought it back.
-            Definition::Setting { key, value } if settings.get(&key) == Some(&value) => continue,
+            Definition::Setting { key, value }
+                if settings.get(&key).is_some_and(|present| is_same(&key, present, &value)) =>
+            {
+                continue;
+            }
             Definition::Setting { key, value } => {
                 let mut why = why_not(&settings, &key, &value, &users)
                     .or_else(|| why_unusable(access_keys, &key, &value));
@@ -113,6 +118,26 @@ fn keep_type(settings: &Settings, vhost: &str, def: &mut QueueDef) {
     }
 }
 
+/// Keeps the console sessions of a deleted user from coming back with it.
+fn without_logins(definition: Definition) -> Definition {
+    let Some((key, Ok(mut user))) = user(&definition).map(|(key, value)| (key, User::read(&value)))
+    else {
+        return definition;
+    };
+    user.stamp = user.stamp.restored();
+    Definition::Setting { key, value: Arc::new(user.table()) }
+}
+
+/// Whether a setting has the value that it was deleted with. A user's stamp does not count.
+fn is_same(key: &SettingKey, present: &Table, deleted: &Table) -> bool {
+    if key.kind == SettingKind::User
+        && let (Ok(present), Ok(deleted)) = (User::read(present), User::read(deleted))
+    {
+        return User { stamp: deleted.stamp, ..present } == deleted;
+    }
+    present == deleted
+}
+
 /// The key and the value of a user.
 fn user(definition: &Definition) -> Option<(SettingKey, Arc<Table>)> {
     match definition {
@@ -146,7 +171,7 @@ fn why_not(
     match (settings.get(&user), deleted) {
         // Whoever has the name by now must not get what somebody else was allowed. With the same
         // password's hash it is the same user, whom an interrupted undo has brought back.
-        (Some(present), Some(deleted)) if present != deleted => {
+        (Some(present), Some(deleted)) if !is_same(&user, present, deleted) => {
             Some((LeftOutCode::Exists, "it belonged to another user", DELETE))
         }
         (None, None) => {

@@ -396,7 +396,7 @@ mod tests {
 
         fn set_user(&self, name: &str, password: &str, loopback_only: bool) {
             let password_hash = test_hashing().hash(password.as_bytes()).expect("hashed");
-            let user = User { password_hash, tags: Vec::new(), loopback_only };
+            let user = User::new(password_hash, Vec::new(), loopback_only);
             self.set(SettingKind::User, name, Some(user.table()));
         }
 

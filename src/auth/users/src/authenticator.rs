@@ -313,7 +313,7 @@ mod tests {
     }
 
     fn directory_with(password_hash: PasswordHash, loopback_only: bool) -> Arc<Directory> {
-        let user = User { password_hash, tags: Vec::new(), loopback_only };
+        let user = User::new(password_hash, Vec::new(), loopback_only);
         let key = SettingKey::global(SettingKind::User, "alice");
         let table = Arc::new(user.table());
         Arc::new(Directory::new([(&key, &table)], |key, error| panic!("{key}: {error}")))

@@ -47,7 +47,7 @@ type LastPermission = Option<(Arc<Table>, Arc<Permission>)>;
 
 static LOCAL_USER: LazyLock<Arc<User>> = LazyLock::new(|| {
     let tags = vec!["administrator".to_owned()];
-    Arc::new(User { password_hash: PasswordHash::None, tags, loopback_only: false })
+    Arc::new(User::new(PasswordHash::None, tags, false))
 });
 
 static ALL_PERMISSIONS: LazyLock<Arc<Permission>> = LazyLock::new(|| {
@@ -354,7 +354,7 @@ mod tests {
         let (anna, root): (Arc<str>, Arc<str>) = ("anna".into(), "/".into());
         let user = |tag: &str| {
             let password_hash = crate::PasswordHash::None;
-            let user = User { password_hash, tags: vec![tag.to_owned()], loopback_only: false };
+            let user = User::new(password_hash, vec![tag.to_owned()], false);
             Arc::new(user.table())
         };
         let key = |kind| SettingKey::of_vhost(kind, "/", "anna");

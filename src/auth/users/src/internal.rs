@@ -7,8 +7,9 @@ use isthmus_broker::{CertificateIdentity, Entering, Limits, Peer, User as Logged
 use isthmus_contract::Credentials;
 use parking_lot::Mutex;
 
+use crate::authenticator::allowed_from;
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
-use crate::{Access, AuthError, Authenticator, GUEST, LoginClass, SharedDirectory};
+use crate::{Access, AuthError, Authenticator, GUEST, LoginClass, SharedDirectory, Stamp};
 
 /// Which part of a client's certificate names the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +56,27 @@ pub struct Internal {
     directory: SharedDirectory,
     certificate_name: CertificateName,
     /// The user of the last login: when many clients connect at once, mostly they share one user.
-    last: Mutex<Weak<DirectoryUser>>,
+    last: Arc<LastUser>,
+}
+
+#[derive(Default)]
+struct LastUser(Mutex<Weak<DirectoryUser>>);
+
+impl LastUser {
+    fn share(
+        &self,
+        name: &str,
+        stamp: Option<Stamp>,
+        directory: &SharedDirectory,
+    ) -> Arc<dyn LoggedIn> {
+        let mut last = self.0.lock();
+        if let Some(user) = last.upgrade().filter(|it| *it.name == *name && it.stamp == stamp) {
+            return user;
+        }
+        let user = Arc::new(DirectoryUser { stamp, ..DirectoryUser::new(&name.into(), directory) });
+        *last = Arc::downgrade(&user);
+        user
+    }
 }
 
 impl Internal {
@@ -65,7 +86,7 @@ impl Internal {
         directory: SharedDirectory,
         certificate_name: CertificateName,
     ) -> Internal {
-        Internal { authenticator, directory, certificate_name, last: Mutex::default() }
+        Internal { authenticator, directory, certificate_name, last: Arc::default() }
     }
 
     /// The user `name`, for work that goes on after a login has ended. One who does not exist has no
@@ -87,16 +108,6 @@ impl Internal {
         }
     }
 
-    fn user(&self, name: &str) -> Arc<dyn LoggedIn> {
-        let mut last = self.last.lock();
-        if let Some(user) = last.upgrade().filter(|user| *user.name == *name) {
-            return user;
-        }
-        let user = Arc::new(DirectoryUser::new(&name.into(), &self.directory));
-        *last = Arc::downgrade(&user);
-        user
-    }
-
     /// The user that the client certificate names.
     fn by_certificate(&self, peer: &Peer) -> Result<Arc<dyn LoggedIn>, Refusal> {
         let certificate = peer.tls.as_ref().and_then(|tls| tls.certificate.as_ref());
@@ -113,7 +124,7 @@ impl Internal {
         let name = certificate.map_or(name, |certificate| self.stored_name(name, certificate));
         let shown = name.escape_debug();
         match self.authenticator.trust(name, peer.address.ip()) {
-            Ok(_) => Ok(self.user(name)),
+            Ok(_) => Ok(self.last.share(name, None, &self.directory)),
             Err(AuthError::Refused) => Err(Refusal::unknown(format!(
                 "there is no user '{shown}' for the client certificate"
             ))),
@@ -152,10 +163,11 @@ impl Backend for Internal {
         };
         let authenticator = Arc::clone(&self.authenticator);
         let (name, password) = (name.clone(), password.clone());
-        let (peer, user) = (peer.address.ip(), self.user(&name));
+        let (peer, last) = (peer.address.ip(), Arc::clone(&self.last));
+        let directory = Arc::clone(&self.directory);
         Box::pin(async move {
             let verified = authenticator.log_in(&name, password.0.as_bytes(), peer, class).await;
-            verified.map(|_| user).map_err(|error| {
+            verified.map(|user| last.share(&name, Some(user.stamp), &directory)).map_err(|error| {
                 let mut refusal = refusal(error);
                 if error == AuthError::LoopbackOnly && name == GUEST {
                     refusal.why += REMOTE_GUEST;
@@ -170,12 +182,14 @@ impl Backend for Internal {
 /// they may change at any time.
 pub(crate) struct DirectoryUser {
     name: Arc<str>,
+    /// Set if it has logged in with its password.
+    stamp: Option<Stamp>,
     directory: SharedDirectory,
 }
 
 impl DirectoryUser {
     pub(crate) fn new(name: &Arc<str>, directory: &SharedDirectory) -> DirectoryUser {
-        DirectoryUser { name: Arc::clone(name), directory: Arc::clone(directory) }
+        DirectoryUser { name: Arc::clone(name), stamp: None, directory: Arc::clone(directory) }
     }
 }
 
@@ -190,6 +204,16 @@ impl LoggedIn for DirectoryUser {
 
     fn is_internal(&self) -> bool {
         true
+    }
+
+    fn is_withdrawn(&self, peer: &Peer) -> bool {
+        let directory = self.directory.load();
+        // A deletion closes the user's connections itself.
+        directory.user(&self.name).is_some_and(|user| {
+            let loopback_only = directory.is_loopback_only(&self.name, user);
+            self.stamp.is_some_and(|stamp| stamp != user.stamp)
+                || allowed_from(loopback_only, peer.address.ip()).is_err()
+        })
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {

@@ -39,6 +39,7 @@ mod password;
 mod password_file;
 mod remote;
 pub mod single_sign_on;
+mod stamp;
 mod topic_filters;
 mod user;
 mod wildcards;
@@ -60,6 +61,7 @@ pub use oauth2::OAuth2;
 pub use outage::{Impact, Outage};
 pub use password::{GeneratedPassword, HashCost, HashError, HashMemory, Hashing, PasswordHash};
 pub use password_file::{FilePassword, LineError, PasswordFile};
+pub use stamp::Stamp;
 pub use topic_filters::TopicFilters;
 pub use user::{
     FormError, GUEST, LOCAL_ADMIN, Limits, Patterns, Permission, TopicPermission, User,

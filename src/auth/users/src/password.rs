@@ -298,6 +298,14 @@ impl Hashing {
         if right && known.is_some() { Ok(()) } else { Err(AuthError::Refused) }
     }
 
+    /// Whether `hash` is a hash of `password`. It takes as long as [`Hashing::verify`].
+    pub fn matches(&self, password: &[u8], hash: &PasswordHash) -> bool {
+        let mut memory = HashMemory::default();
+        let verified = self.verify(password, Some(hash), &mut memory);
+        memory.give_back();
+        verified.is_ok()
+    }
+
     fn verify_phc(
         &self,
         password: &[u8],

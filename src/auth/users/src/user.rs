@@ -6,10 +6,10 @@ use isthmus_model::{Action, Resource, Table, Value, presence};
 use isthmus_pattern::{Literals, Pattern, PatternError};
 use thiserror::Error;
 
-use crate::PasswordHash;
 use crate::compact_pattern::CompactPattern;
 use crate::devices::is_one_level;
 use crate::topic_filters::{Grant, Grants, TopicFilters};
+use crate::{PasswordHash, Stamp};
 
 /// A field of a setting is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -54,9 +54,16 @@ pub struct User {
     pub tags: Vec<String>,
     /// Whether the user may log in only from this machine.
     pub loopback_only: bool,
+    /// What its logins depend on.
+    pub stamp: Stamp,
 }
 
 impl User {
+    /// A user without an ID, as those of earlier releases are.
+    pub fn new(password_hash: PasswordHash, tags: Vec<String>, loopback_only: bool) -> User {
+        User { stamp: Stamp::new(0, &password_hash), password_hash, tags, loopback_only }
+    }
+
     /// Reads a setting of kind [`User`](isthmus_model::SettingKind::User).
     ///
     /// # Errors
@@ -75,7 +82,7 @@ impl User {
             Some(_) => return Err(FormError::new("tags", "must be a list of words")),
         };
         let loopback_only = matches!(table.get("loopback_only"), Some(Value::Bool(true)));
-        Ok(User { password_hash, tags, loopback_only })
+        Ok(User { stamp: Stamp::read(table, &password_hash), password_hash, tags, loopback_only })
     }
 
     /// Whether a tag lets the user into the management API.
@@ -87,7 +94,7 @@ impl User {
 
     /// The user as a setting.
     pub fn table(&self) -> Table {
-        Table(vec![
+        let mut fields = vec![
             entry("password_hash", self.password_hash.text()),
             entry("hashing_algorithm", self.password_hash.algorithm()),
             (
@@ -95,7 +102,9 @@ impl User {
                 Value::List(self.tags.iter().cloned().map(Value::String).collect()),
             ),
             ("loopback_only".to_owned(), Value::Bool(self.loopback_only)),
-        ])
+        ];
+        fields.extend(self.stamp.fields(&self.password_hash));
+        Table(fields)
     }
 }
 
@@ -564,6 +573,7 @@ mod tests {
             password_hash: crate::password::test_hashing().hash(b"secret").expect("hashed"),
             tags: vec!["administrator".to_owned()],
             loopback_only: true,
+            stamp: Stamp { user: u64::MAX, password: 7 },
         };
         assert_eq!(User::read(&user.table()), Ok(user));
     }

@@ -1,4 +1,4 @@
-//! Tells connections when the permissions or tags of their user have changed, and closes those of
+//! Tells connections when their user or its permissions have changed, and closes those of
 //! blocked clients.
 
 use std::collections::HashSet;
@@ -77,11 +77,11 @@ fn changed_users<'s>(before: &'s Settings, now: &'s Settings) -> HashSet<&'s str
         let all = KINDS.into_iter().flat_map(|kind| before.of_kind(kind).chain(now.of_kind(kind)));
         all.map(|(key, _)| key).filter(|key| before.get(key) != now.get(key)).collect()
     });
-    // A management tag locks anonymous clients out. A new password changes nothing.
+    // A new password ends logins, and a management tag locks anonymous clients out.
     let matters = |key: &&SettingKey| match key.kind {
         SettingKind::User => {
             let (before, now) = (before.get(key), now.get(key));
-            before.zip(now).is_some_and(|(before, now)| before.get("tags") != now.get("tags"))
+            before.zip(now).is_some_and(|(before, now)| before != now)
         }
         kind => KINDS.contains(&kind),
     };

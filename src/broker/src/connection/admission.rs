@@ -33,8 +33,9 @@ impl Connection {
         let cause = match registry.blocks.find(peer, user, client_id.map(|id| &**id)) {
             Some(target) => blocked(&target),
             None if registry.is_revoked(peer) => {
-                "its certificate is revoked or not pinned on the leader; give every node the same \
-                 tls.crls and tls.pinned_client_certificates"
+                "its certificate is revoked or not pinned on the leader, or its CA is unknown there; \
+                 give every node the same tls.client_ca, tls.crls and \
+                 tls.pinned_client_certificates"
                     .to_owned()
             }
             None => return self.common.authenticate.login(credentials, peer),

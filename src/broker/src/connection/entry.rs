@@ -11,6 +11,7 @@ use super::refusal::claimed_name;
 use crate::access::{Access, Login, User, with_delivery_checks};
 use crate::engine::{Input, MailboxHandle};
 use crate::peer::Peer;
+use crate::refusals::why_closed;
 
 /// RabbitMQ's tag for users who may publish with another user's ID.
 const IMPERSONATOR: &str = "impersonator";
@@ -169,6 +170,10 @@ impl Connection {
         }
         let result = self.check_blocks().and(result).and_then(|access| {
             self.share = self.registered.enter(&vhost, user.limits(&vhost))?;
+            // Only now would a password change find the connection.
+            if user.is_withdrawn(&self.registered.connection.peer) {
+                return Err(CommandError::Refused(why_closed(CloseReason::Expired).to_owned()));
+            }
             if let Some(share) = &self.share {
                 self.session.set_channel_quota(Arc::clone(&share.channels));
             }

@@ -1,4 +1,5 @@
-//! Closes a connection whose consumers or will have lost their permission.
+//! Closes a connection whose login was withdrawn, or whose consumers or will have lost their
+//! permission.
 //!
 //! The connection keeps no list of them: it asks the dispatcher. The request is ordered behind the
 //! session's earlier commands, so the answer covers everything that the old permissions allowed.
@@ -53,6 +54,10 @@ impl Connection {
         let running = self.rare.as_mut().and_then(|rare| rare.recheck.take());
         let is_due = has_deliveries && running.is_none() && access.take_recheck_due();
         if self.registered.connection.take_recheck_request() || is_due {
+            if self.is_login_withdrawn() {
+                self.close_expired(cx);
+                return true;
+            }
             self.begin_recheck();
         }
         let Some((revoked, error)) = running.and_then(|recheck| self.find_revoked(cx, recheck))
@@ -61,6 +66,18 @@ impl Connection {
         };
         self.close_revoked(cx, &revoked, &error);
         true
+    }
+
+    fn is_login_withdrawn(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.is_withdrawn(&self.registered.connection.peer))
+    }
+
+    /// Closes the connection because its credentials are no longer valid.
+    pub(super) fn close_expired(&mut self, cx: &mut Context<'_>) {
+        let now = self.now();
+        self.closed_by_broker(CloseReason::Expired);
+        self.session.handle_event(now, Event::Closed(CloseReason::Expired));
+        self.leave_with_last_words(cx);
     }
 
     fn find_revoked(

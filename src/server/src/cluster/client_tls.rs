@@ -35,10 +35,13 @@ struct Certificate {
     validity: Option<(i64, i64)>,
     expiring_ca: Option<Box<str>>,
     chain: Vec<Link>,
+    /// [`ChainLink::is_configured`] of each link. Release 0.5 does not send it.
+    #[serde(default)]
+    configured: Vec<bool>,
     verified_with: Option<u64>,
 }
 
-/// The fields of a [`ChainLink`], in order.
+/// The other fields of a [`ChainLink`], in order.
 type Link = ([u8; 32], bool, String, String, String);
 
 impl From<CertificateIdentity> for Certificate {
@@ -63,6 +66,7 @@ impl From<CertificateIdentity> for Certificate {
                     .cloned()
                     .map(|it| (it.ca, it.is_direct, it.issuer, it.issuer_key, it.serial)),
             ),
+            configured: identity.chain.iter().map(|it| it.is_configured).collect(),
             verified_with: identity.verified_with,
             template: match identity.template {
                 Template::Unknown | Template::Unverified => None,
@@ -75,9 +79,11 @@ impl From<CertificateIdentity> for Certificate {
 
 impl From<Certificate> for CertificateIdentity {
     fn from(sent: Certificate) -> CertificateIdentity {
+        let mut configured = sent.configured.into_iter();
         let link = |(ca, is_direct, issuer, issuer_key, serial)| ChainLink {
             ca,
             is_direct,
+            is_configured: configured.next().unwrap_or(false),
             issuer,
             issuer_key,
             serial,

@@ -43,7 +43,7 @@ settings! {
         /// "refuse".
         expired_crls: ExpiredCrls = "accept";
         /// Whether a reload closes the connections of clients whose certificates or CAs have been
-        /// revoked, or whose certificates are no longer pinned.
+        /// revoked, whose CAs were removed, or whose certificates are no longer pinned.
         close_revoked: bool = true;
         /// Also accept client certificates of X.509 version 1, with CA:TRUE or with critical
         /// policies. Every client certificate must then be issued directly by a CA in client_ca, so

@@ -84,8 +84,7 @@ pub(crate) async fn create(
             permissions: [".*"; 3].map(str::to_owned),
             loopback_only: name == GUEST && password == GUEST,
         });
-    let user =
-        User { password_hash: users.hashing.hash(password.as_bytes())?, tags, loopback_only };
+    let user = User::new(users.hashing.hash(password.as_bytes())?, tags, loopback_only);
     for vhost in config.default_user.vhost.iter().chain([&config.amqp.default_vhost]) {
         let key = SettingKey::of_vhost(SettingKind::Permission, vhost, name);
         set(&operator, key, Permission::table(&configure, &write, &read)).await?;
@@ -127,8 +126,8 @@ fn warn_of_no_users(config: &Config) {
     // Definitions are imported after this, and may bring users.
     if config.definitions.file.as_os_str().is_empty() && config.start.is_none() {
         tracing::warn!(
-            "there are no internal users, and auth.guest creates none: import some with \
-             definitions.file"
+            "there are no internal users, and auth.guest creates none: on this machine, run \
+             `isthmus users create admin --tags administrator` with the broker's configuration"
         );
     }
 }

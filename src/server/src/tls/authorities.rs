@@ -61,6 +61,7 @@ fn link(ca: &X509Certificate<'_>, is_direct: bool) -> ChainLink {
     ChainLink {
         ca: ca_id(ca),
         is_direct,
+        is_configured: false,
         issuer: name::text(ca.issuer()),
         issuer_key: identity::issuer_key(ca.extensions()),
         serial: hex::encode(identity::serial(ca.raw_serial())),
@@ -109,6 +110,7 @@ impl Authorities {
             let id = all.entries[at].ca;
             let links = all.ancestors(at).into_iter();
             let links = links.map(|each| link(&parsed[each], all.entries[each].ca == id));
+            let links = links.map(|link| ChainLink { is_configured: true, ..link });
             all.entries[at].chain = links.collect();
             if all.entries[at].trusted_until.is_some() {
                 all.unrevoked.insert(id);
@@ -271,10 +273,18 @@ impl Authorities {
         named
     }
 
-    /// Whether a client that was accepted with `chain` has lost it to `revocations`.
+    /// Identifies the set of CAs that are not revoked.
+    pub(super) fn digest(&self) -> u64 {
+        let start = |ca: &CaId| u64::from_le_bytes(std::array::from_fn(|at| ca[at]));
+        self.unrevoked.iter().map(start).fold(0, u64::wrapping_add)
+    }
+
+    /// Whether a client that was accepted with `chain` has lost it, because a CA was removed or is in
+    /// `revocations`.
     pub(super) fn is_revoked(&self, chain: &[ChainLink], revocations: &Revocations) -> bool {
         let lost = || chain.iter().filter(|link| !self.unrevoked.contains(&link.ca));
         let has_issuer = chain.iter().any(|it| it.is_direct) && !lost().any(|it| it.is_direct);
-        !has_issuer && lost().any(|it| revocations.lists(&it.issuer, &it.issuer_key, &it.serial))
+        let is_listed = |it: &ChainLink| revocations.lists(&it.issuer, &it.issuer_key, &it.serial);
+        !has_issuer && lost().any(|it| it.is_configured || is_listed(it))
     }
 }

@@ -4,7 +4,7 @@
 //! [`files`] reads and checks the configured files, [`resolver`] selects the certificate for a
 //! client, [`verifier`], [`authorities`] and [`identity`] check client certificates, and [`reload`] watches the
 //! files. A reload replaces the configuration of handshakes as a whole; of the open connections it
-//! closes those of clients whose certificates or CAs have been revoked.
+//! closes those of clients whose certificates or CAs have been revoked or removed.
 
 mod authorities;
 mod dates;
@@ -119,7 +119,9 @@ impl Current {
             configs: configs.into_iter().map(finish).collect(),
             resolver,
             templates: Templates::load(config)?,
-            digest: verifier.as_ref().map_or(0, |it| it.revocations.digest)
+            digest: verifier
+                .as_ref()
+                .map_or(0, |it| it.revocations.digest ^ it.authorities.digest())
                 ^ u64::from(pins_digest(&pins)),
             verifier,
             dates,
@@ -159,8 +161,8 @@ impl Current {
         }
     }
 
-    /// Whether a certificate that was accepted with other files has lost its pin, or it or its CA
-    /// is in a CRL.
+    /// Whether a certificate that was accepted with other files has lost its pin or its CA, or
+    /// either is in a CRL.
     fn revokes(&self, certificate: &CertificateIdentity) -> bool {
         let CertificateIdentity { issuer, issuer_key, serial, pin, chain, .. } = certificate;
         certificate.verified_with != Some(self.digest)
@@ -278,7 +280,7 @@ impl Tls {
                 tracing::info!(
                     client = %connection.peer.address,
                     subject = certificate.subject,
-                    "closing a connection: the client's certificate or its CA has been revoked"
+                    "closing a connection: the client's certificate or its CA has been revoked or removed"
                 );
             }
         }

@@ -1,7 +1,7 @@
 //! Users.
 
 use isthmus_api::users::{self as api, PutUser};
-use isthmus_auth::{GUEST, Hashing, LOCAL_ADMIN, PasswordHash, User};
+use isthmus_auth::{GUEST, Hashing, LOCAL_ADMIN, PasswordHash, Stamp, User};
 use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table};
 
@@ -43,7 +43,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The user that `body` describes, who was `before`. Hashes the password, which blocks for about 20
+/// The user that `body` describes, who was `before`. Hashes the password, which blocks for up to 40
 /// ms. Limits are a setting of their own, and are ignored.
 ///
 /// # Errors
@@ -58,22 +58,31 @@ pub fn definition(
     if name == LOCAL_ADMIN && before.is_none() {
         return Err(Error::Invalid(format!("{name} is reserved for the local credential")));
     }
+    let invalid = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
     let stored = stored_hash(&body).map_err(Error::Invalid)?;
-    let password_hash = match (body.password, stored) {
+    let password_hash = match (&body.password, stored) {
         (Some(_), Some(_)) => {
             let text = "give password or password_hash, not both";
             return Err(Error::Invalid(text.to_owned()));
         }
-        (Some(password), None) => {
-            hashing.hash(password.as_bytes()).map_err(|error| Error::Invalid(error.to_string()))?
-        }
+        (Some(password), None) => hashing.hash(password.as_bytes()).map_err(|error| invalid(&error))?,
         (None, Some(hash)) => hash,
         // As in RabbitMQ, such a user can log in only by other means.
         (None, None) => PasswordHash::None,
     };
+    // Tools set the same password again and again, which must not end the user's logins.
+    let is_same = |old: &PasswordHash| match &body.password {
+        Some(password) => hashing.matches(password.as_bytes(), old),
+        None => *old == password_hash,
+    };
+    let stamp = match before {
+        Some(before) if is_same(&before.password_hash) => before.stamp,
+        Some(before) => Stamp::new(before.stamp.user, &password_hash),
+        None => Stamp::random(&password_hash).map_err(|error| invalid(&error))?,
+    };
     let before = before.map(|user| user.loopback_only);
     let loopback_only = body.loopback_only.or(before).unwrap_or(name == GUEST);
-    Ok(User { password_hash, tags: body.tags.unwrap_or_default(), loopback_only })
+    Ok(User { password_hash, tags: body.tags.unwrap_or_default(), loopback_only, stamp })
 }
 
 /// All users, with their limits.

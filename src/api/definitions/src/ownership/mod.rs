@@ -23,10 +23,7 @@ use isthmus_broker::clients::Clients;
 use isthmus_broker::secrets::WRITER;
 use isthmus_broker::{Settings, Topology};
 use isthmus_contract::{Command, ManageOp};
-use isthmus_model::{
-    BRIDGE_CLIENT_PREFIX, CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX,
-    SettingKey, SettingKind, Table, Value,
-};
+use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, SettingKey, SettingKind, Table, users};
 
 pub use self::owners::{acts_as, owned_by};
 use crate::definitions::blocking;
@@ -142,10 +139,7 @@ impl Snapshot {
         for vhost in self.topology.vhosts() {
             for queue in self.topology.unsorted_queues(vhost).into_iter().flatten() {
                 let def = &queue.def;
-                if def.name.starts_with(JMS_SUBSCRIPTION_PREFIX)
-                    && let Some(user) =
-                        def.arguments.get(JMS_SUBSCRIPTION_OWNER).and_then(Value::as_str)
-                {
+                if let Some(user) = users::subscription_owner(def) {
                     add(user, "subscription queue", &def.name, vhost);
                 }
             }

@@ -9,6 +9,7 @@ mod handover;
 mod held_queues;
 mod lifecycle;
 mod notes;
+mod orphans;
 mod owners;
 mod restore;
 mod shares;

@@ -64,6 +64,7 @@ impl Dispatcher {
             _ => key,
         };
         let was_leaving = self.finish_departure_of(ledger, &key);
+        self.replace_orphaned_session(ledger, &key, &user);
         self.client_manager().check_owner(id, &key, &user)?;
         if open.expiry_ms > 0 {
             self.client_manager().check_new_session(&key, &user)?;

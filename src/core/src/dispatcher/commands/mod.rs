@@ -186,6 +186,11 @@ impl Dispatcher {
     }
 
     fn execute_now(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
+        if let Command::Topology { change: TopologyChange::DeclareQueueFor { def, .. }, .. } =
+            &command
+        {
+            self.replace_orphaned_subscription(ledger, id, def);
+        }
         let refusal = self.catalog.refuse_access(&self.sessions, id, &command);
         if let Some((token, error)) = refusal.or_else(|| self.refuse_on_stream(id, &command)) {
             return self.sessions.answer(&mut self.turn, id, token, Err(error));

@@ -33,7 +33,7 @@ impl Queue {
 
 impl DeadLetters<'_> {
     /// Whether no policy asks for discarding what would be parked from the queue `source`.
-    fn may_park(&self, vhost: &str, source: &str) -> bool {
+    pub(crate) fn may_park(&self, vhost: &str, source: &str) -> bool {
         #[cfg(test)]
         if crate::testing::Fault::NoParking.is_planted() {
             return false;

@@ -12,6 +12,7 @@ use isthmus_model::{
 };
 
 use super::Ingress;
+use super::job_owners::deleted_owner;
 use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::{Origin, headers_of};
 use crate::{Ledger, MessageRun};
@@ -69,6 +70,9 @@ impl Ingress<'_> {
             Some(_) => CopyKind::Delayed,
             None => CopyKind::Firing { waited_ms: now.since(job.enqueued_at).as_millis() as i64 },
         };
+        if let Some(owner) = deleted_owner(ledger, job) {
+            return self.park_job(ledger, id, job, kind, owner);
+        }
         let has_destination = self.ensure_destination(id, job, kind);
         let annotations = Annotations {
             delay_spent: true,

@@ -10,6 +10,7 @@ mod delayed;
 mod enqueue;
 mod fan_out;
 mod firing;
+mod job_owners;
 mod jobs;
 mod limited;
 mod publish;

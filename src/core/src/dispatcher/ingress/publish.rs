@@ -47,6 +47,8 @@ pub(crate) struct RoutedBatch {
     /// The annotations of the copies that are being enqueued, if their binding has a mark.
     pub(super) mark: Option<Arc<Annotations>>,
     sender: Sender,
+    /// The annotations of the batch's jobs, once it has one.
+    job_owner: Option<Arc<Annotations>>,
     /// Whether nobody could be told of a refusal.
     is_will: bool,
     /// The marked messages among those for the log.
@@ -340,6 +342,9 @@ impl Ingress<'_> {
             let record = &records[first];
             if record.flags.has(RecordFlags::DELAYED) {
                 self.topology_editor().declare_holding_queue_of_vhost(vhost);
+                if let (Some((ledger, session)), None) = (sender, &routed.job_owner) {
+                    routed.job_owner = self.job_owner(ledger, session);
+                }
             }
             let mut queues = self.routing.take_buffer();
             let mut route = match relay {
@@ -596,6 +601,14 @@ impl Ingress<'_> {
     /// Accepts admitted records into a queue, and notes how they become ready.
     fn place(&mut self, batch: &Arc<Batch>, admitted: Admitted, routed: &mut RoutedBatch) {
         let Admitted { queue: id, record, len, delay, .. } = admitted;
+        if let Some(owner) = &routed.job_owner
+            && batch.records[record as usize].flags.has(RecordFlags::DELAYED)
+        {
+            match &mut routed.mark {
+                Some(mark) => Arc::make_mut(mark).headers.merge(&owner.headers),
+                None => routed.mark = Some(Arc::clone(owner)),
+            }
+        }
         let Some(placement) = self.router().accept(batch, admitted) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let first = self.queues.early_sequence(id, len);

@@ -293,13 +293,16 @@ impl Caller {
             return Caller::log_in(api, credentials, &peer, OF_REQUESTS).await;
         }
         // Nobody can guess passwords with cookies that only the nodes can make.
-        let login = login::from_cookies(api, &parts.headers, parts.uri.path());
-        let login = login.ok_or(ApiError::Unauthorized)?;
-        api.broker()?;
+        let login = login::from_cookies(api, &parts.headers, parts.uri.path())?;
         match login.kind {
             Kind::SingleSignOn => login::oidc::caller(api, &login.secret, &peer),
             Kind::Password => {
-                Caller::new(log_in_or_report(api, login.credentials(), &peer).await?, &peer)
+                let user = log_in_or_report(api, login.credentials(), &peer).await?;
+                // The password is right again if its user was deleted and has come back.
+                if login::stamp_of(api, &*user) != login.stamp {
+                    return Err(ApiError::Unauthorized);
+                }
+                Caller::new(user, &peer)
             }
         }
     }

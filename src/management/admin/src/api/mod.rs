@@ -120,6 +120,8 @@ pub struct Shared {
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     pub(crate) changing: Arc<Mutex<()>>,
+    /// Held while a logout is stored, which must not wait for a long import.
+    pub(crate) logging_out: Mutex<()>,
     /// Held while a request has a parsed document of definitions.
     pub(crate) importing: Arc<Mutex<()>>,
     /// Held while a definitions file is imported.
@@ -185,6 +187,7 @@ impl Api {
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),
             changing: Arc::default(),
+            logging_out: Mutex::default(),
             importing: Arc::default(),
             importing_file: Mutex::default(),
             unused_volume: OnceLock::new(),

@@ -177,6 +177,36 @@ test('wrong passwords are explained and listed, and a login survives a reload', 
   await cell('guest 127.0.0.1')
 })
 
+test('a copied cookie ends with a logout, and does not return with a restored user', async () => {
+  await s.api('PUT', 'users/leaver', { password: 'secret', tags: 'management' })
+  const page = await visit(s.browser, s.base)
+  const logOut = page.getByRole('button', { name: 'Log out' })
+  const copyCookie = async () => {
+    await page.getByLabel('User', { exact: true }).fill('leaver')
+    await page.getByLabel('Password').fill('secret')
+    await page.keyboard.press('Enter')
+    await logOut.waitFor()
+    return (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join('; ')
+  }
+  const status = async (cookie) => (await fetch(`${s.base}api/whoami`, { headers: { cookie } })).status
+  const first = await copyCookie()
+  assert.equal(await status(first), 200)
+  await logOut.click()
+  await page.getByLabel('Password').waitFor()
+  assert.equal(await status(first), 401)
+
+  const second = await copyCookie()
+  await page.context().close()
+  assert.equal(await status(second), 200)
+  await s.api('DELETE', 'users/leaver')
+  await s.api('POST', `activity/${(await s.api('GET', 'activity'))[0].id}/undo`)
+  assert.equal((await s.api('GET', 'users/leaver')).name, 'leaver')
+  assert.equal(await status(second), 401)
+  await s.api('DELETE', 'users/leaver')
+  // A refresh of the page may have met the logout.
+  assert.deepEqual(messages.splice(0).filter((text) => !text.includes('status of 401')), [])
+})
+
 test('users are paged and filtered, and creating one replaces none', async () => {
   const users = [MARKUP, ...Array.from({ length: 60 }, (_, i) => `device-${i}`)]
   await s.api('POST', 'definitions', { users: users.map((name) => ({ name, password_hash: '', tags: '' })) })

@@ -1,7 +1,7 @@
 //! The cookie of a login: the credentials, encrypted with the key ring, which only the nodes have.
 //!
 //! Because the credentials themselves are in it, it works on every node and after a restart, with every
-//! backend, and ends with a changed password or a removed user. Scripts cannot read it, and browsers
+//! backend. It ends with a changed password, a removed user or a [logout](super::logouts). Scripts cannot read it, and browsers
 //! send it only with requests of the node's own pages.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,10 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use isthmus_auth::KeyRing;
+use isthmus_auth::{KeyRing, Stamp};
+
+use super::logouts::SessionId;
 
 /// How long a login lasts that is not used.
-const LIFETIME: Duration = Duration::from_secs(8 * 3600);
+pub(super) const LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
 /// A login that is used gets a new cookie once the old one has this age.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
@@ -36,8 +38,8 @@ impl Kind {
     /// a session for a password.
     fn purpose(self) -> &'static str {
         match self {
-            Kind::Password => "console cookies",
-            Kind::SingleSignOn => "single sign-on cookies",
+            Kind::Password => "console sessions",
+            Kind::SingleSignOn => "single sign-on sessions",
         }
     }
 }
@@ -51,6 +53,9 @@ pub(crate) struct Sealed {
     pub(crate) secret: String,
     /// Whether the browser may send the cookie over TLS only.
     pub(crate) is_secure: bool,
+    pub(crate) session: SessionId,
+    /// The stamp that an internal user had at the login.
+    pub(crate) stamp: Stamp,
 }
 
 /// Makes and reads the cookies of logins.
@@ -81,6 +86,9 @@ impl Cookies {
         let user_len = u32::try_from(login.user.len()).map_err(|_| CannotSeal)?;
         let mut bytes = (seconds(now) + LIFETIME.as_secs()).to_be_bytes().to_vec();
         bytes.push(login.is_secure.into());
+        let (SessionId { user, began }, stamp) = (login.session, login.stamp);
+        bytes
+            .extend([user, began, stamp.user, stamp.password].map(u64::to_be_bytes).as_flattened());
         bytes.extend(user_len.to_be_bytes());
         bytes.extend([login.user.as_bytes(), login.secret.as_bytes()].concat());
         let sealed =
@@ -122,6 +130,12 @@ impl Cookies {
         Some((login, left + RENEWED_AFTER.as_secs() < LIFETIME.as_secs()))
     }
 
+    /// All logins in the cookies of a request that are valid at `now`.
+    pub(crate) fn open_all(&self, headers: &HeaderMap, now: SystemTime) -> Vec<Sealed> {
+        let opened = [false, true].map(|is_secure| self.open_kind(headers, now, is_secure));
+        opened.into_iter().flatten().map(|(login, _)| login).collect()
+    }
+
     /// The login in the cookies that are sent over TLS only, or in the others, and for how many seconds it
     /// is valid.
     fn open_kind(
@@ -141,12 +155,16 @@ impl Cookies {
         let (kind, opened) = open(Kind::Password).or_else(|| open(Kind::SingleSignOn))?;
         let (ends_at, rest) = opened.split_first_chunk()?;
         let (is_secure, rest) = rest.split_first()?;
+        let (numbers, rest) = rest.split_first_chunk::<32>()?;
+        let number = |at: usize| u64::from_be_bytes(numbers.as_chunks().0[at]);
+        let session = SessionId { user: number(0), began: number(1) };
+        let stamp = Stamp { user: number(2), password: number(3) };
         let (user_len, rest) = rest.split_first_chunk()?;
         let left = u64::from_be_bytes(*ends_at).checked_sub(seconds(now)).filter(|s| *s > 0)?;
         let (user, secret) = rest.split_at_checked(u32::from_be_bytes(*user_len) as usize)?;
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
         let (user, secret) = (text(user)?, text(secret)?);
-        let login = Sealed { kind, user, secret, is_secure: *is_secure != 0 };
+        let login = Sealed { kind, user, secret, is_secure: *is_secure != 0, session, stamp };
         Some((login, left))
     }
 
@@ -181,7 +199,7 @@ impl Cookies {
     }
 }
 
-fn seconds(time: SystemTime) -> u64 {
+pub(super) fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
@@ -201,7 +219,8 @@ mod tests {
 
     fn login(password: &str) -> Sealed {
         let (user, secret) = ("anna".to_owned(), password.to_owned());
-        Sealed { kind: Kind::Password, user, secret, is_secure: false }
+        let (session, stamp) = (SessionId { user: 1, began: 2 }, Stamp { user: 3, password: 4 });
+        Sealed { kind: Kind::Password, user, secret, is_secure: false, session, stamp }
     }
 
     fn with_secret(secret: &[u8]) -> Cookies {

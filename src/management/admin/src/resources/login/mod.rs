@@ -4,6 +4,7 @@
 mod attempts;
 mod cookie;
 mod failures;
+mod logouts;
 pub(crate) mod oidc;
 #[cfg(test)]
 mod tests;
@@ -15,11 +16,13 @@ use axum::body::Bytes;
 use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use isthmus_api::login::{LoggedInUser, Login};
-use isthmus_broker::Peer;
+use isthmus_auth::Stamp;
+use isthmus_broker::{Peer, User};
 use isthmus_contract::{Credentials, Secret};
 
 pub(crate) use self::cookie::{Cookies, Kind, Sealed};
 pub(crate) use self::failures::{Failures, OF_FORMS, OF_REQUESTS};
+use self::logouts::SessionId;
 use crate::api::body::WithSchema;
 use crate::api::caller::Caller;
 use crate::api::routes::{Route, table};
@@ -28,7 +31,7 @@ use crate::api::{Api, ApiError, ApiState, request};
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/auth" open oidc::settings "The console's login methods";
     post   "/api/login" open post "Log in and set a session cookie";
-    delete "/api/login" open delete "Log out and clear the session cookie";
+    delete "/api/login" open delete "End the session, and clear its cookie";
     post   "/api/oidc-login" open oidc::start "Start single sign-on; returns the provider's URL";
     post   "/api/oidc-callback" open oidc::callback "Complete single sign-on with the provider's response";
     post   "/api/oidc-refresh" open oidc::refresh "Extend the single sign-on session in the cookie";
@@ -63,9 +66,12 @@ async fn post(
         return Err(ApiError::Forbidden(why.to_owned()));
     }
     let Login { username: user, password: secret } = read(&body)?;
-    let login =
-        Sealed { kind: Kind::Password, user, secret, is_secure: is_secure(&peer, &headers) };
-    let caller = Caller::log_in(&api, login.credentials(), &peer, OF_FORMS).await?;
+    let credentials =
+        Credentials::Password { user: user.clone(), password: Secret(secret.clone()) };
+    let caller = Caller::log_in(&api, credentials, &peer, OF_FORMS).await?;
+    let (session, stamp) = (SessionId::begin(caller.user.name()), stamp_of(&api, &*caller.user));
+    let is_secure = is_secure(&peer, &headers);
+    let login = Sealed { kind: Kind::Password, user, secret, is_secure, session, stamp };
     set_cookies(&api.cookies, &login)?;
     Ok(Json(LoggedInUser { name: caller.user.name().to_string(), tags: caller.tags }))
 }
@@ -76,10 +82,36 @@ fn is_secure(peer: &Peer, headers: &HeaderMap) -> bool {
     peer.tls.is_some() || origin.is_some_and(|origin| origin.starts_with(b"https://"))
 }
 
-async fn delete(State(api): ApiState, headers: HeaderMap) -> StatusCode {
-    oidc::log_out(&api, &headers);
+/// The stamp that the cookies of `user` must have. Other backends are asked for each request instead.
+pub(crate) fn stamp_of(api: &Api, user: &dyn User) -> Stamp {
+    let directory = api.directory.load();
+    directory
+        .user(user.name())
+        .filter(|_| user.is_internal())
+        .map(|it| it.stamp)
+        .unwrap_or_default()
+}
+
+/// If the logout cannot be stored, the browser keeps its cookie, so that the user can try again.
+async fn delete(State(api): ApiState, headers: HeaderMap) -> Result<StatusCode, ApiError> {
+    // The key ring is known only once the broker has started.
+    api.broker()?;
+    for login in api.cookies.open_all(&headers, SystemTime::now()) {
+        if !api.has_logged_out(login.session)? {
+            api.log_out(login.session).await?;
+            oidc::revoke(&api, &login);
+        }
+    }
     api.cookies.clear().for_each(request::set_cookie);
-    StatusCode::NO_CONTENT
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The login in the cookies of a request, unless it has logged out, and whether it is to be renewed.
+fn open(api: &Api, headers: &HeaderMap) -> Result<(Sealed, bool), ApiError> {
+    match api.cookies.open(headers, SystemTime::now()) {
+        Some((login, is_old)) if !api.has_logged_out(login.session)? => Ok((login, is_old)),
+        _ => Err(ApiError::Unauthorized),
+    }
 }
 
 /// Lets the answer set the cookies of `login`.
@@ -93,14 +125,14 @@ fn set_cookies(cookies: &Cookies, login: &Sealed) -> Result<(), ApiError> {
 }
 
 /// The login in the cookies of a request to `path`, which may renew them.
-pub(crate) fn from_cookies(api: &Api, headers: &HeaderMap, path: &str) -> Option<Sealed> {
-    let (login, is_old) = api.cookies.open(headers, SystemTime::now())?;
+pub(crate) fn from_cookies(api: &Api, headers: &HeaderMap, path: &str) -> Result<Sealed, ApiError> {
+    let (login, is_old) = open(api, headers)?;
     if login.kind == Kind::SingleSignOn {
         // Only a refresh renews it: a late response must not bring back a rotated refresh token.
-        return Some(login);
+        return Ok(login);
     }
     if !api.has_password_login() {
-        return None;
+        return Err(ApiError::Unauthorized);
     }
     // A cookie is for what is beside the path that sets it: only paths next to `api/login` may.
     let is_beside = path.strip_prefix("/api/").is_some_and(|rest| !rest.contains('/'));
@@ -108,7 +140,7 @@ pub(crate) fn from_cookies(api: &Api, headers: &HeaderMap, path: &str) -> Option
         // The old one is still good.
         set_cookies(&api.cookies, &login).ok();
     }
-    Some(login)
+    Ok(login)
 }
 
 impl Sealed {

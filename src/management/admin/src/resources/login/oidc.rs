@@ -13,12 +13,13 @@ use axum::http::{HeaderMap, header};
 use isthmus_api::login::{
     LoginMethods, OidcCallback, OidcLogin, OidcRedirect, OidcSession, OidcSettings,
 };
+use isthmus_auth::Stamp;
 use isthmus_auth::single_sign_on::{
     ATTEMPT_LIFETIME, Callback, LoginError, Session, SingleSignOn, random_text, web_url,
 };
 use isthmus_broker::Peer;
 
-use super::{Kind, OF_REQUESTS, Sealed, is_secure, set_cookies};
+use super::{Kind, OF_REQUESTS, Sealed, SessionId, is_secure, open, set_cookies};
 use crate::api::body::{Body, WithSchema};
 use crate::api::caller::Caller;
 use crate::api::{Api, ApiError, ApiState, request};
@@ -107,7 +108,8 @@ pub(super) async fn callback(
     let session = sso.finish(browser, &callback).await;
     let user = session.as_ref().map(SingleSignOn::name).unwrap_or_default();
     let session = session.map_err(|error| refusal(&error));
-    let result = session.and_then(|session| admit(&api, session, &peer, is_secure));
+    let id = SessionId::begin(&user);
+    let result = session.and_then(|session| admit(&api, session, id, &peer, is_secure));
     match &result {
         Ok(_) => tracing::info!(%user, peer = %address, "logged in by single sign-on"),
         Err(error) => {
@@ -128,12 +130,14 @@ pub(super) async fn refresh(
 ) -> Result<Json<OidcSession>, ApiError> {
     api.single_sign_on()?;
     api.broker()?;
-    let (sso, session) = session_in(&api, &headers).ok_or(ApiError::Unauthorized)?;
+    let (login, _) = open(&api, &headers)?;
+    let (sso, session) = session_in(&api, &login).ok_or(ApiError::Unauthorized)?;
     let user = SingleSignOn::name(&session);
     // It must complete if the browser disconnects: the provider may have rotated the token.
     let refreshed = request::spawn(async move { sso.refresh(&session).await }).await;
     let session = refreshed.map_err(|_| ApiError::Unavailable)?.map_err(|error| refusal(&error));
-    let result = session.and_then(|next| admit(&api, next, &peer, is_secure(&peer, &headers)));
+    let is_secure = is_secure(&peer, &headers);
+    let result = session.and_then(|next| admit(&api, next, login.session, &peer, is_secure));
     if let Err(ApiError::Forbidden(error)) = &result {
         tracing::info!(%user, %error, "single sign-on session ended");
         api.cookies.clear().for_each(request::set_cookie);
@@ -141,9 +145,9 @@ pub(super) async fn refresh(
     result
 }
 
-/// Revokes the session in the request's cookies, if there is one.
-pub(super) fn log_out(api: &Api, headers: &HeaderMap) {
-    let Some((sso, session)) = session_in(api, headers) else { return };
+/// Revokes the refresh token of a login, if it has one.
+pub(super) fn revoke(api: &Api, login: &Sealed) {
+    let Some((sso, session)) = session_in(api, login) else { return };
     let user = SingleSignOn::name(&session);
     tracing::info!(%user, "logged out of single sign-on");
     // Logging out does not wait for a provider that may be down.
@@ -155,9 +159,8 @@ pub(super) fn log_out(api: &Api, headers: &HeaderMap) {
     .spawn();
 }
 
-fn session_in(api: &Api, headers: &HeaderMap) -> Option<(Arc<SingleSignOn>, Session)> {
+fn session_in(api: &Api, login: &Sealed) -> Option<(Arc<SingleSignOn>, Session)> {
     let sso = api.single_sign_on.get()?;
-    let (login, _) = api.cookies.open(headers, SystemTime::now())?;
     let session = sso.read(&login.secret).filter(|_| login.kind == Kind::SingleSignOn)?;
     Some((Arc::clone(sso), session))
 }
@@ -172,6 +175,7 @@ pub(crate) fn caller(api: &Api, text: &str, peer: &Peer) -> Result<Caller, ApiEr
 fn admit(
     api: &Api,
     mut session: Session,
+    id: SessionId,
     peer: &Peer,
     is_secure: bool,
 ) -> Result<Json<OidcSession>, ApiError> {
@@ -185,7 +189,8 @@ fn admit(
     })?;
     let seal = |session: &Session| {
         let (kind, user, secret) = (Kind::SingleSignOn, String::new(), sso.write(session));
-        set_cookies(&api.cookies, &Sealed { kind, user, secret, is_secure })
+        let stamp = Stamp::default();
+        set_cookies(&api.cookies, &Sealed { kind, user, secret, is_secure, session: id, stamp })
     };
     if seal(&session).is_err() {
         // Without the refresh token it may fit; the user then logs in again when it expires.

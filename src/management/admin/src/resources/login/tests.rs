@@ -46,7 +46,9 @@ async fn a_cookie_logs_in_until_the_user_is_gone_or_has_another_password() {
     };
     assert_eq!(ask(&login).await, (200, json!("anna")));
     assert_eq!(ask(&[]).await.0, 401);
-    let out = world.browse(Method::DELETE, "login", &login, Value::Null).await;
+    let (_, second) = world.log_in("anna", RIGHT).await;
+    let out = world.browse(Method::DELETE, "login", &second, Value::Null).await;
+    assert_eq!((ask(&second).await.0, ask(&login).await.0), (401, 200), "only its copies end");
     assert_eq!(out.status, 204);
     assert!(cookies(&out).iter().all(|cookie| cookie.ends_with('=')) && !cookies(&out).is_empty());
     assert_eq!(ask(&cookies(&out)).await.0, 401);
@@ -58,6 +60,8 @@ async fn a_cookie_logs_in_until_the_user_is_gone_or_has_another_password() {
     assert_eq!(ask(&login).await.0, 200);
     assert_eq!(world.ask(Method::DELETE, "users/anna", &Value::Null).await.status, 204);
     assert_eq!(ask(&login).await.0, 401, "the user is gone");
+    assert_eq!(world.put("users/anna", &other).await, 201);
+    assert_eq!(ask(&login).await.0, 401, "this is another user");
 }
 
 #[tokio::test]

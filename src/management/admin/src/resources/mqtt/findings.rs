@@ -150,8 +150,7 @@ fn of_culprit(Culprit { problem, name, subject, count }: &Culprit) -> Finding {
             Kind::SessionConflict,
             "cannot connect, because another user's session has its client ID",
             format!(
-                "{} refused. A session remains even if its user is deleted. This one belongs to \
-                 user {latest}",
+                "{} refused. The session belongs to user {latest}",
                 counted(*count, "connection")
             ),
             "If it is the same device, give it the session and its queued messages with `isthmus \

@@ -5,6 +5,7 @@ mod access_keys;
 pub(crate) mod backend_findings;
 mod iam;
 mod limits;
+mod orphans;
 mod passwords;
 mod permission_check;
 mod permissions;
@@ -347,6 +348,7 @@ pub(crate) async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     }
     api.definitions()?.revoke_grants(name).await?;
     api.disown_jobs(name).await?;
+    orphans::release(api, name).await?;
     set_with(&mut operator, SettingKey::global(SettingKind::User, name), None).await?;
     connections::close_all_of(api.broker()?, name);
     Ok(())
