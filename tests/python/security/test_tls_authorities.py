@@ -1,5 +1,6 @@
 """Revoked, removed and expired CAs, and client certificates that expire while their clients are connected."""
 
+import http.client
 import ssl
 import time
 from pathlib import Path
@@ -124,6 +125,34 @@ def test_removing_a_ca_disconnects_its_clients(pki: Factories, place: str) -> No
             assert kept.ping()
         eventually(lambda: not admits(broker, context, session=session))
         assert admits(broker, pki.device(other))
+
+
+@pytest.mark.parametrize("listener", ["https", "awss"])
+def test_removing_a_ca_closes_its_http_connections(pki: Factories, listener: str) -> None:
+    removed = pki.factory("removed", is_self_signed=True)
+    settings = pki.trusting(pki.ca, removed) | {f"listeners.{listener}": "127.0.0.1:0"}
+
+    def request(connection: http.client.HTTPSConnection) -> None:
+        connection.request("GET", "/health/live")
+        connection.getresponse().read()
+
+    def is_closed(connection: http.client.HTTPSConnection) -> bool:
+        try:
+            request(connection)
+        except OSError:
+            return True
+        return False
+
+    with Broker(pki.directory / "data", settings) as broker:
+        lost, kept = (
+            http.client.HTTPSConnection("localhost", broker.ports[listener], context=pki.device(ca))
+            for ca in (removed, pki.ca)
+        )
+        request(lost)
+        assert lost.sock, "the connection is kept alive"
+        pki.trust_only(broker, pki.ca)
+        eventually(lambda: is_closed(lost))
+        request(kept)
 
 
 @pytest.mark.parametrize("second", ["renewed", "cross-signed"])

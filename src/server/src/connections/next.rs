@@ -22,6 +22,21 @@ impl Next {
     pub(crate) fn new(stage: impl Future<Output: Into<Next>> + Send + 'static) -> Self {
         Self(Some(Box::pin(stage.map(Into::into))))
     }
+
+    /// The same stages, which are dropped when `end` completes.
+    pub(crate) fn until(mut self, end: impl Future<Output = ()> + Send + 'static) -> Self {
+        let stages = async move {
+            while let Some(stage) = self.0.take() {
+                self = stage.await;
+            }
+        };
+        Self::new(async move {
+            tokio::select! {
+                () = stages => {}
+                () = end => {}
+            }
+        })
+    }
 }
 
 impl From<()> for Next {

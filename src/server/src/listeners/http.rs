@@ -106,8 +106,12 @@ impl HttpServer {
                         let secured =
                             handshake(&tls, pair.tls.name, stream, peer.address, &log).await;
                         if let Some((stream, peer)) = secured {
-                            let peer = admit(peer);
-                            serve(Stream::new(stream), peer, router, place, closing).await;
+                            let (revocation, peer) =
+                                (tls.revocation_of(peer.tls.clone()), admit(peer));
+                            tokio::select! {
+                                () = serve(Stream::new(stream), peer, router, place, closing) => {}
+                                () = revocation => {}
+                            }
                         }
                     })
                 },

@@ -215,9 +215,15 @@ impl Accepting {
                     let (socket, connection) = stream.get_ref();
                     let advertised = broker.advertised(name, socket, connection.server_name());
                     let name = broker.detection().name_at(requested.unwrap_or(name), socket);
+                    let is_http = crate::aws::is_listener(name);
+                    let revocation = is_http.then(|| tls.revocation_of(peer.tls.clone()));
                     let peer = admit(peer);
                     let client = (Stream::from(stream), peer, advertised, Duration::ZERO);
-                    take(broker, clients, name, client, closing).await
+                    let next = take(broker, clients, name, client, closing).await;
+                    match revocation {
+                        Some(revocation) => next.until(revocation),
+                        None => next,
+                    }
                 }
             };
             self.accept(name, listener, serve);

@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{HandshakeKind, ServerConfig};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio_rustls::server::TlsStream;
 
 pub(crate) use dates::{Dated, Kind, keep_warning, warn_of};
@@ -79,6 +80,8 @@ pub(crate) struct Tls {
     deadline: Arc<Deadline>,
     files: Arc<Files>,
     reload_error: Arc<Mutex<Option<String>>>,
+    /// Wakes the callers of [`Tls::revocation_of`].
+    closing_revoked: Arc<Notify>,
 }
 
 /// The configurations of handshakes.
@@ -220,6 +223,7 @@ impl Tls {
             deadline: Arc::new(Deadline::new(config)),
             files,
             reload_error: Arc::default(),
+            closing_revoked: Arc::default(),
         })
     }
 
@@ -268,8 +272,23 @@ impl Tls {
         current.verifier.iter().flat_map(|it| it.authorities.expired(dates::now())).collect()
     }
 
+    /// Completes when the connection of `peer` must be closed because of its certificate. It is for
+    /// HTTP connections, which the broker does not list.
+    pub(crate) async fn revocation_of(self, peer: Option<Arc<TlsPeer>>) {
+        let Some(certificate) = peer.as_ref().and_then(|peer| peer.certificate.as_ref()) else {
+            return std::future::pending().await;
+        };
+        loop {
+            self.closing_revoked.notified().await;
+            if self.current.load().revokes(certificate) {
+                return;
+            }
+        }
+    }
+
     /// Closes the connections of clients whose certificates have been revoked since they connected.
     fn close_revoked(&self, broker: &Broker) {
+        self.closing_revoked.notify_waiters();
         let current = self.current.load_full();
         for connection in broker.connections() {
             let tls = connection.peer.tls.as_deref();

@@ -65,7 +65,9 @@ pub fn definition(
             let text = "give password or password_hash, not both";
             return Err(Error::Invalid(text.to_owned()));
         }
-        (Some(password), None) => hashing.hash(password.as_bytes()).map_err(|error| invalid(&error))?,
+        (Some(password), None) => {
+            hashing.hash(password.as_bytes()).map_err(|error| invalid(&error))?
+        }
         (None, Some(hash)) => hash,
         // As in RabbitMQ, such a user can log in only by other means.
         (None, None) => PasswordHash::None,

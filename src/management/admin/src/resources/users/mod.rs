@@ -21,6 +21,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use isthmus_api::field;
 use isthmus_api::users::{DeleteUsers, HashedPassword, OwnedObject, PutUser, SetUserTags, User};
+use isthmus_auth::Stamp;
 use isthmus_definitions::objects::user;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, json as convert};
 use serde::Deserialize;
@@ -208,6 +209,10 @@ async fn put(
     // It may have changed while the password was hashed.
     let (name, before) = (&*key.name, api.directory.load().user(&key.name).cloned());
     let is_new = before.is_none();
+    user.stamp.user = match &before {
+        Some(before) => before.stamp.user,
+        None => Stamp::random(&user.password_hash).map_err(|_| ApiError::Unavailable)?.user,
+    };
     match before {
         Some(_) if query.if_absent => {
             return Err(ApiError::Precondition(format!("the user '{name}' already exists")));
