@@ -81,6 +81,10 @@ impl Topics for Endpoint {
         })
     }
 
+    fn dead_letter_sources(&self, vhost: &str, queue: &str) -> Vec<String> {
+        sns::management::dead_letter_sources(&self.0, vhost, queue)
+    }
+
     fn health(&self) -> SnsHealth {
         sns::health::report(&self.0)
     }

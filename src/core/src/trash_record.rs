@@ -21,6 +21,8 @@ pub const GROUP: &str = "group";
 pub(crate) const VHOST: &str = "vhost";
 /// Set if a changed limit has cut off the messages.
 pub const IS_CUT: &str = "cut";
+/// The new expiry, in milliseconds, if that has deleted the queue.
+pub const EXPIRES: &str = "expires";
 /// Set if the trash cannot keep the messages. They are recorded as a loss instead.
 pub const IS_LOST: &str = "lost";
 /// The bytes that a capture of limits may use for copies of streams.

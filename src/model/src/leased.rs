@@ -115,6 +115,9 @@ pub enum LeaseEnd {
     /// The message is deleted. In a queue without strict groups, that is so under an older lease,
     /// too.
     Delete,
+    /// The same for a message that was neither delivered nor stored elsewhere. If an operator's
+    /// deletion is the cause, the trash keeps it.
+    Discard,
     /// It is visible again after so many milliseconds from now; at once with 0. That counts as a
     /// failed delivery, as every end of a lease does but the next. In a queue without strict groups,
     /// an older lease changes the present one so.
@@ -124,6 +127,14 @@ pub enum LeaseEnd {
     UnlessChanged(u64),
     /// It is visible at once, and the delivery does not count: nobody has seen the message.
     NotDelivered,
+}
+
+impl LeaseEnd {
+    /// Whether the message leaves its queue.
+    #[inline]
+    pub fn removes(self) -> bool {
+        matches!(self, LeaseEnd::Delete | LeaseEnd::Discard)
+    }
 }
 
 /// What came of a [`LeaseChange`].

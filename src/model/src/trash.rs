@@ -15,7 +15,7 @@ pub enum Captured {
     Queues {
         /// Their messages are kept if they are deleted.
         deleted: Vec<QueueId>,
-        /// A service empties these first, so their messages are kept however they leave.
+        /// A service empties these first. What it [discards](crate::LeaseEnd::Discard) is kept.
         drained: Vec<QueueId>,
     },
     /// Those of a virtual host that is being deleted.

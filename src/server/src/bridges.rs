@@ -79,6 +79,10 @@ impl isthmus_admin::Bridges for Managed {
         self.0.renew_secrets()
     }
 
+    fn buffer(&self, bridge: (&str, &str)) -> Option<(String, String)> {
+        self.0.buffer(bridge)
+    }
+
     fn summaries(&self) -> Vec<BridgeStatus> {
         self.0.summaries()
     }

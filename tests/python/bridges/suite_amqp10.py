@@ -106,7 +106,7 @@ def test_a_topic_is_subscribed_to_durably(near: Site, far: Site, name: str) -> N
     assert near.ask("DELETE", f"parameters/shovel/%2F/{name}")[0] == 412
     near.act(name, "resume")
     assert near.bodies(name, 1) == [b"while paused"]
-    near.wait(name, "running", "idle")
+    near.wait(name, "idle")
     near.api("DELETE", f"parameters/shovel/%2F/{name}")
     until(lambda: own not in subscriptions())
 

@@ -212,6 +212,9 @@ def test_only_a_users_retention_ends_what_the_broker_has_put_there(tmp_path: Pat
         api(broker, "DELETE", "queues/%2F/jobs")
         eventually(lambda: "isthmus_trash_messages 2" in str(broker.get("/metrics")))
         assert [it["expires_at"] is None for it in api(broker, "GET", "trash")[1]] == [False, True]
+        broker.settings["trash.retention"] = "1h"
+        broker.restart()
+        assert [it["expires_at"] - it["timestamp"] for it in api(broker, "GET", "trash")[1]] == [3_600_000] * 2
         broker.settings["trash.retention"] = "1s"
         broker.restart()
         eventually(lambda: api(broker, "GET", "trash")[1] == [])

@@ -345,7 +345,7 @@ impl Courier {
         let mut ends = vec![LeaseEnd::NotDelivered; entries.len()];
         for (entry, end) in entries.iter().zip(&mut ends) {
             *end = self.attempt(entry).await;
-            if *end != LeaseEnd::Delete || Instant::now() > deadline {
+            if !end.removes() || Instant::now() > deadline {
                 break;
             }
         }
@@ -529,7 +529,7 @@ impl Courier {
         self.shared.sns().note_counted(&self.topic);
         dropped::record(&self.shared, &self.subscription, &reason);
         self.report(reason, "dropped the message");
-        LeaseEnd::Delete
+        LeaseEnd::Discard
     }
 
     fn report(&self, reason: String, next: &str) {

@@ -23,7 +23,9 @@ use super::catalog::Selection;
 use super::changes::tagged;
 use super::listing::{Item, listing, with_backlogs};
 use super::rows::{self, SubscriptionRow, TopicRow, may_see_subscriptions, visit};
-use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
+use super::subscription::{
+    FILTER_POLICY, Protocol, State, Subscription, no_subscription, queue_of,
+};
 use super::topic::{DEFAULT_REGION, Topic};
 use super::{INVALID, QUEUE_PREFIX, archive, invalid, mobile, publish, routing};
 use crate::common::error::{Code, Error};
@@ -32,6 +34,15 @@ use crate::firehose;
 
 /// Subscriptions that a topic or a test shows.
 const SHOWN_MAX: usize = 1_000;
+
+/// The outboxes of the subscriptions that have this dead-letter queue.
+pub(crate) fn dead_letter_sources(shared: &Shared, vhost: &str, queue: &str) -> Vec<String> {
+    let all = Vec::from_iter(shared.sns().catalog().subscriptions.values().cloned());
+    let account = shared.accounts.of(vhost);
+    let is_target = |arn: String| queue_of(&arn) == Some((&*account, queue));
+    let sources = all.iter().filter(|it| it.dead_letter_queue().is_some_and(is_target));
+    sources.map(|subscription| subscription.outbox()).collect()
+}
 
 /// A user of the management API.
 pub(crate) struct Operator {

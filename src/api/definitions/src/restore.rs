@@ -1,5 +1,6 @@
 //! Restores deleted definitions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -44,6 +45,7 @@ async fn restore(
     let settings = target.inspect(|shard| shard.ledger().settings().clone()).await?;
     let deleted = Vec::from_iter(deleted.into_iter().map(without_logins));
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
+    let topics = BTreeSet::from_iter(deleted.iter().filter_map(topic));
     let mut left_out = Vec::new();
     let [mut first, mut exchanges, mut queues, mut bindings, mut last] =
         [const { Stage::new() }; 5];
@@ -61,6 +63,7 @@ async fn restore(
             }
             Definition::Setting { key, value } => {
                 let mut why = why_not(&settings, &key, &value, &users)
+                    .or_else(|| why_orphaned(&settings, &key, &topics))
                     .or_else(|| why_unusable(access_keys, &key, &value));
                 if why.is_none() {
                     why = why_harmful(target, &key, &value).await?;
@@ -148,6 +151,13 @@ fn user(definition: &Definition) -> Option<(SettingKey, Arc<Table>)> {
     }
 }
 
+fn topic(definition: &Definition) -> Option<SettingKey> {
+    match definition {
+        Definition::Setting { key, .. } if key.kind == SettingKind::Topic => Some(key.clone()),
+        _ => None,
+    }
+}
+
 /// Why a definition is left out, and what to do about it.
 type WhyNot = (LeftOutCode, &'static str, &'static str);
 
@@ -179,6 +189,19 @@ fn why_not(
         }
         _ => None,
     }
+}
+
+/// Why a subscription is not restored, if so. `restored` are the topics that are brought back as well.
+fn why_orphaned(
+    settings: &Settings,
+    key: &SettingKey,
+    restored: &BTreeSet<SettingKey>,
+) -> Option<WhyNot> {
+    let (name, _) = key.name.split_once(':').filter(|_| key.kind == SettingKind::Subscription)?;
+    let topic = SettingKey::of_vhost(SettingKind::Topic, &key.vhost, name);
+    let why =
+        (LeftOutCode::NotFound, "its topic does not exist", "restore or create the topic first");
+    (settings.get(&topic).is_none() && !restored.contains(&topic)).then_some(why)
 }
 
 /// Why a policy is not restored, if so: its queues may have grown beyond its limits since.

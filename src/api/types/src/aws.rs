@@ -91,6 +91,9 @@ pub trait Topics: TopicSource {
     /// Waits until subscriptions follow the current permissions. Fails if this node stops leading.
     fn catch_up(&self) -> Pending<'_, ()>;
 
+    /// The outboxes of the subscriptions that have this dead-letter queue. May block.
+    fn dead_letter_sources(&self, vhost: &str, queue: &str) -> Vec<String>;
+
     /// May block.
     fn health(&self) -> SnsHealth;
 

@@ -101,11 +101,14 @@ pub struct RestoreFromTrash {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TrashRestore {
-    /// The job that moves the messages of a queue. Null if all were restored in one step.
+    /// The job that adds messages to queues that are in use. Null if all were restored in one step.
     pub job: Option<JobStatus>,
     /// The messages that were restored in one step, beside those of the job.
     #[serde(default)]
     pub messages: u64,
+    /// The messages that stay in the trash, beside those that the job leaves there.
+    #[serde(default)]
+    pub messages_left: u64,
     /// The definitions that could not be restored, and the messages that stay in the trash.
     pub left_out: Vec<LeftOut>,
 }

@@ -225,7 +225,7 @@ impl Notes {
 fn settlement(change: &LeaseChange) -> Option<Settlement> {
     let LeaseChange { queue, sequence: first, epoch, to, .. } = *change;
     let outcome = match to {
-        LeaseEnd::Delete => Outcome::Accept,
+        LeaseEnd::Delete | LeaseEnd::Discard => Outcome::Accept,
         LeaseEnd::VisibleAfter(0) | LeaseEnd::UnlessChanged(0) => Outcome::Requeue,
         LeaseEnd::VisibleAfter(_) | LeaseEnd::UnlessChanged(_) => return None,
         LeaseEnd::NotDelivered => {

@@ -6,6 +6,7 @@ use isthmus_api::previews::{LossLimits, PolicyEffects, QueueEffect, ValueChange}
 use crate::api_client::{ApiError, Reply};
 use crate::confirm::{Confirm, counted};
 use crate::table::printable;
+use crate::trash::Permanent;
 use crate::{Broker, ManageError, complain};
 
 /// Queues that are listed without `--dry-run`.
@@ -19,6 +20,8 @@ pub(crate) struct Review {
     /// Fail if the change could delete more messages, such as more than a dry run has shown
     #[arg(long, value_name = "NUMBER")]
     max_lost_messages: Option<u64>,
+    #[command(flatten)]
+    permanent: Permanent,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -132,6 +135,6 @@ impl Review {
         seen: LossLimits,
         send: impl Fn(&str) -> Result<T, ManageError>,
     ) -> Result<T, ManageError> {
-        self.confirm.send(broker, path, (seen, self.max_lost_messages), send)
+        self.confirm.send(broker, &self.permanent.path(path), (seen, self.max_lost_messages), send)
     }
 }

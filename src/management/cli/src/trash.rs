@@ -20,6 +20,8 @@ const PATH: &str = "/api/trash";
 
 const PERMANENT: &str = "permanent=true";
 
+const UNDO: &str = "undo this";
+
 #[derive(Debug, Args)]
 pub struct TrashArgs {
     #[command(flatten)]
@@ -149,9 +151,10 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<&str>) -> Result<(), Ma
         broker.post_for::<TrashRestore>(&path, &RestoreFromTrash { to: to.map(str::to_owned) })?;
     for one in &body.left_out {
         complain(&printable(&format!(
-            "warning: {} was not restored: {}",
+            "warning: {} was not restored: {}; {}",
             one.described(),
-            one.reason
+            one.reason,
+            one.action
         )));
     }
     let job = body.job.map(|body| Reply { body, json: json[field!(TrashRestore, job)].take() });
@@ -162,13 +165,21 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<&str>) -> Result<(), Ma
     let messages = body.messages + job.as_ref().map_or(0, |job| job.progress.done);
     let (messages, name) = (counted(messages, "message"), cell(to.unwrap_or(&item.queue)));
     let text = match job {
+        None if body.messages == 0 && body.messages_left > 0 => "restored no messages".to_owned(),
         _ if declares => format!("restored {} {name} with {messages}", item.kind.noun()),
         Some(_) => format!("restored {messages} to queue {name}"),
         None => format!("restored {messages} to stream {name}"),
     };
     broker.show(&Reply { body: (), json }, &text);
     job.map_or(Ok(()), |job| jobs::outcome(&job, "restore"))
-        .inspect_err(|_| complain(&"note: the other messages stay in the trash"))
+        .inspect_err(|_| complain(&"note: the other messages stay in the trash"))?;
+    match body.messages_left {
+        0 => Ok(()),
+        left => {
+            let why = format!("the trash still has {}", counted(left, "message"));
+            Err(ManageError::Incomplete("restore", why))
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -233,9 +244,20 @@ impl Deletion {
             format!("/api/trash-preview/{host}?kind={}&name={}", cell(&kind), segment(name));
         let undo = self.permanent.preview(broker, &preview);
         let has_messages = matches!(&undo, Undo::Previewed(it) if it.messages > 0);
+        let retained = if let Undo::Previewed(it) = &undo { it.retained_messages } else { 0 };
+        let mut question = format!("{} {} '{name}' with {contents}", undo.verb(), kind.noun());
+        if retained > 0 {
+            let retained = counted(retained, "retained message");
+            if !self.confirm.is_given() {
+                return Err(ManageError::Usage(format!(
+                    "nothing was deleted, because the trash would not keep its {retained}; add --yes \
+                     to lose only those, or --permanent to keep nothing"
+                )));
+            }
+            question += &format!(", and lose its {retained}");
+        }
         // Most exchanges hold nothing.
-        if kind != Exchange || has_messages {
-            let question = format!("{} {} '{name}' with {contents}", undo.verb(), kind.noun());
+        if kind != Exchange || has_messages || retained > 0 {
             self.confirm.ask(broker, &question)?;
         }
         let path = with_query(path, Some(undo.query()).filter(|query| !query.is_empty()));
@@ -247,7 +269,12 @@ impl Deletion {
             _ => broker.delete(&path)?,
         }
         if has_messages {
-            undo.report(name, vhost);
+            let is_drained = matches!(kind, TrashKind::Topic | TrashKind::Subscription);
+            let what = match is_drained {
+                true => "restore the messages that are neither delivered nor dead-lettered",
+                false => UNDO,
+            };
+            undo.explain(what, name, vhost);
         }
         Ok(())
     }
@@ -293,8 +320,12 @@ impl Undo {
         }
     }
 
-    /// On standard error, because scripts may compare the output.
     pub(crate) fn report(&self, queue: &str, vhost: Option<&str>) {
+        self.explain(UNDO, queue, vhost);
+    }
+
+    /// On standard error, because scripts may compare the output.
+    fn explain(&self, what: &str, queue: &str, vhost: Option<&str>) {
         let Undo::Previewed(preview) = self else { return };
         let vhost = vhost
             .filter(|vhost| *vhost != "/")
@@ -307,7 +338,7 @@ impl Undo {
         complain(&printable(&match &preview.reason {
             Some(reason) => format!("note: the messages cannot be restored: {reason}"),
             None => format!(
-                "note: for {}, an administrator can undo this with `isthmus trash restore {queue}{vhost}`{lost}",
+                "note: for {}, an administrator can {what} with `isthmus trash restore {queue}{vhost}`{lost}",
                 uptime(preview.retention_seconds)
             ),
         }));

@@ -1,5 +1,6 @@
 //! `[backup]` and `[trash]`
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use isthmus_outbound::aws::{Environment, s3};
 use super::aws::Url;
 use super::aws::cloudwatch::credentials;
 use super::declare::settings;
+use super::value::{Setting, Value, span_or};
 use super::{ByteSize, Config, TimeSpan};
 
 settings! {
@@ -29,18 +31,40 @@ settings! {
 settings! {
     struct Trash in "trash" {
         /// How long the messages that the management API has purged, deleted or cut off can be
-        /// restored; "0s" disables the trash. What the broker itself has put there expires only if this
-        /// differs from the default.
-        retention: TimeSpan = "1h", range("0s"..="30d");
+        /// restored; "0s" disables the trash. A time also ends what the broker itself has put there.
+        /// "auto" is an hour, and keeps those items until they are deleted.
+        retention: TrashRetention = "auto", accepts(r#"0s to 30d, or "auto""#);
         /// The size of those messages. The oldest are deleted first, and earlier if disk space is low.
         bytes_max: ByteSize = "4 GiB", range("1 KiB"..="1024 GiB");
     }
 }
 
-impl Trash {
-    /// The example configuration repeats the default, and a copy of it asks for nothing.
-    pub(crate) fn has_own_retention(&self) -> bool {
-        self.retention != Trash::default().retention
+/// `None` for "auto".
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TrashRetention(pub(crate) Option<TimeSpan>);
+
+impl TrashRetention {
+    /// For the items that a user has asked for.
+    pub(crate) fn span(self) -> TimeSpan {
+        self.0.unwrap_or(TimeSpan::secs(3600))
+    }
+}
+
+/// Nodes compare a digest of this text, also with release 0.5, whose default is an hour.
+impl fmt::Debug for TrashRetention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.span(), f)
+    }
+}
+
+impl Setting for TrashRetention {
+    fn read(value: &Value) -> Result<Self, String> {
+        match span_or(value, "auto")? {
+            Some(span) if span > TimeSpan::secs(30 * 86_400) => {
+                Err(format!("must be at most 30d, or \"auto\", not {span}"))
+            }
+            span => Ok(Self(span)),
+        }
     }
 }
 

@@ -132,8 +132,8 @@ impl Server {
         leader_services.start(audit_log_writer);
         let api = || Arc::clone(&management.api);
         let trash = TrashLimits {
-            retention: config.trash.retention.0,
-            is_retention_set: config.trash.has_own_retention(),
+            retention: config.trash.retention.span().0,
+            is_retention_set: config.trash.retention.0.is_some(),
             bytes: config.trash.bytes_max.0,
         };
         leader_services.start(api().trash_keeper(trash));

@@ -173,6 +173,15 @@ impl Bridges {
             && definition.is_ok_and(|it| it.input.subscribes() && it.input.binding().is_none())
     }
 
+    /// The virtual host and the name of the local queue that is deleted with a bridge.
+    pub fn buffer(&self, (vhost, name): (&str, &str)) -> Option<(String, String)> {
+        let plan = self.shared.plan(&Key::new(vhost, name))?;
+        match self.shared.config.read(vhost, name, &plan.value).ok()?.input {
+            Input::Local(place, from) => from.binding.map(|_| (place.vhost, from.queue.name)),
+            _ => None,
+        }
+    }
+
     /// Refuses a user who is trusted less than the owner, whose credentials the bridge uses.
     fn check_owner(&self, user: &dyn User, owner: &Owner) -> Result<(), CommandError> {
         let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));
@@ -216,6 +225,21 @@ impl Bridges {
         })
     }
 
+    /// Refuses a definition that would cost the backlog of a durable subscription at another broker.
+    fn check_subscription(&self, key: &Key, old: &Plan, new: &Plan) -> Result<(), CommandError> {
+        let read = |plan: &Plan| self.shared.config.read(&key.vhost, &key.name, &plan.value).ok();
+        let discards = read(new).zip(read(old)).is_some_and(|(new, old)| {
+            new.migration.is_none() && new.input.discards_subscription(&old.input)
+        });
+        if discards && old.mode != Mode::Drained && old.owner != Owner::Nobody {
+            let text = "another topic or selector replaces the bridge's subscription at the other \
+                        broker, which deletes the messages that wait there; drain the bridge first, \
+                        or delete it with permanent=true";
+            return Err(CommandError::Precondition(text.to_owned()));
+        }
+        Ok(())
+    }
+
     /// What is to be stored after `action`.
     async fn decide(
         &self,
@@ -241,6 +265,7 @@ impl Bridges {
             }
             (Action::Define(value), old) => {
                 let new = self.defined(user, &value, old.as_ref())?;
+                old.iter().try_for_each(|old| self.check_subscription(key, old, &new))?;
                 match old.filter(|old| old.owner != Owner::Nobody) {
                     Some(old) if old.value == new.value && old.owner == new.owner => {
                         Plan { writer: new.writer, ..old }

@@ -245,6 +245,16 @@ impl Worker {
                 }
                 return Ok(());
             }
+            // The trash has only the queues of a deleted virtual host itself.
+            if next.is_none() && cx.definition.input.subscribes() && !self.has_vhost().await {
+                match &cx.definition.input {
+                    Input::Local(place, from) => {
+                        return crate::local::source::release(&cx, place, from).await;
+                    }
+                    Input::Amqp091(..) => {}
+                    _ => return Err(Failure::refused("its virtual host was deleted")),
+                }
+            }
             // After a finished rollback, consumers may still retry through a delivery's exchange.
             if let (Output::Amqp091(uris, _), None) = (&cx.definition.output, &next)
                 && !old.mode.moves_messages()
@@ -266,5 +276,11 @@ impl Worker {
             tracing::warn!(error = %failure.text, "cannot clean up after the bridge: its own queue or subscription may keep collecting \
                  messages, and its stream offset stays; delete them manually at the source");
         }
+    }
+
+    async fn has_vhost(&self) -> bool {
+        let vhost = Arc::clone(&self.key.vhost);
+        let found = self.shared.broker.inspect(move |leader| leader.dispatcher().has_vhost(&vhost));
+        found.await.unwrap_or(false)
     }
 }

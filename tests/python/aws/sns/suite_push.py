@@ -376,3 +376,17 @@ def test_direct_publishes_are_retried_by_the_next_leader(tmp_path: Path) -> None
         assert sms.json["text"] == "text"
         assert 50 <= int(notification.json["message"]["android"]["ttl"].removesuffix("s")) <= 90
         eventually(lambda: discarded(node, "expired") == 1)
+
+
+def test_the_backlog_of_a_deleted_application_is_kept_in_the_trash(tmp_path: Path) -> None:
+    with Providers().running() as mocks, Broker(tmp_path / "data", mocks.settings(GRANTS)) as broker:
+        push = sns_and_sqs(broker)[0]
+        application = Application(push, "GCM", PlatformCredential=mocks.service_account())
+        endpoint, mocks.is_down = application.endpoint(), True
+        for text in "a", "b":
+            push.publish(TargetArn=endpoint, Message=text)
+        assert api(broker, "DELETE", f"sns/%2F/applications/GCM/{application.name}")[0] == 204
+        [item] = eventually(lambda: api(broker, "GET", "trash")[1])
+        api(broker, "PUT", "queues/%2F/unsent", {"durable": True})
+        restored = api(broker, "POST", f"trash/{item['id']}/restore", {"to": "unsent"})[1]
+        assert (item["messages"], restored["job"]["done"]) == (2, 2)

@@ -148,7 +148,7 @@ impl Replay<'_> {
                 continue;
             }
             let ends = courier.deliver_in_order(&entries).await;
-            let done = ends.iter().take_while(|end| **end == LeaseEnd::Delete).count();
+            let done = ends.iter().take_while(|end| end.removes()).count();
             entries.drain(..done);
             if let Some(&LeaseEnd::VisibleAfter(delay_ms)) = ends.get(done) {
                 entries[0].0.delivery_count += 1;

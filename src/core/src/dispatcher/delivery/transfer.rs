@@ -12,10 +12,10 @@ use isthmus_model::{
 };
 
 use super::Deliverer;
-use crate::dispatcher::queues::{Exit, Need};
+use crate::dispatcher::queues::{Exit, Need, Queue};
 use crate::dispatcher::routing::{Arrival, Move, Origin, Targets};
 use crate::dispatcher::sessions::{Request, ResumeOn};
-use crate::topology::is_service_queue;
+use crate::topology::{HOLDING_PREFIX, is_service_queue};
 use crate::{Ledger, MessageRun, Part};
 
 /// Bytes of messages that one request may write to the log anew. What is moved within the log is
@@ -58,7 +58,15 @@ impl Deliverer<'_> {
         transfer: &Transfer,
     ) -> Result<Option<u64>, CommandError> {
         let (from, _) = self.catalog.usable_queue(self.sessions, session, &transfer.from)?;
-        let (to, to_name) = self.catalog.usable_queue(self.sessions, session, &transfer.to)?;
+        // Delayed messages return from the trash to their holding queue, and keep their due times.
+        let stays_delayed = transfer.to.starts_with(HOLDING_PREFIX)
+            && self.queues.get(from).and_then(Queue::trashed_from) == Some(&*transfer.to);
+        let (to, to_name) = if stays_delayed {
+            let id = self.catalog.searchable_queue(self.sessions, session, &transfer.to)?;
+            (id, Arc::clone(&transfer.to))
+        } else {
+            self.catalog.usable_queue(self.sessions, session, &transfer.to)?
+        };
         let to = self.catalog.recipient(self.queues, to);
         if from == to {
             let text = format!("the messages are in queue '{to_name}' already");
@@ -132,7 +140,7 @@ impl Deliverer<'_> {
                     exit,
                     arrival,
                     annotations,
-                    keeps: None,
+                    keeps: stays_delayed.then_some((run.enqueued_at, 0)),
                 };
                 let full = self.router().move_message(moved, Targets::of(to));
                 assert!(full.is_empty(), "the room for all messages was checked");

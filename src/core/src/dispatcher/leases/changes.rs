@@ -143,13 +143,13 @@ impl LeaseManager<'_> {
             },
         };
         if is_strict {
-            let is_taken = place == Place::Taken && change.to != LeaseEnd::Delete;
+            let is_taken = place == Place::Taken && !change.to.removes();
             return if is_taken { LeaseAnswer::TakenSince } else { LeaseAnswer::Ended };
         }
         match change.to {
-            LeaseEnd::Delete => {
+            LeaseEnd::Delete | LeaseEnd::Discard => {
                 self.pull_out(ledger, id, change.sequence, place);
-                self.delete_taken(id, change.sequence, 1);
+                self.remove_one(id, change);
             }
             _ if place == Place::Taken => return LeaseAnswer::TakenSince,
             // It is visible, or will be by itself.
@@ -190,7 +190,7 @@ impl LeaseManager<'_> {
         }
         let run = LeasedRun { first, len: 1, lease };
         match change.to {
-            LeaseEnd::Delete => self.delete_taken(id, first, 1),
+            LeaseEnd::Delete | LeaseEnd::Discard => self.remove_one(id, change),
             LeaseEnd::VisibleAfter(0) | LeaseEnd::UnlessChanged(0) => {
                 self.end_lease(ledger, id, run)
             }
@@ -205,6 +205,15 @@ impl LeaseManager<'_> {
             }
         }
         LeaseAnswer::Done
+    }
+
+    fn remove_one(&mut self, id: QueueId, change: &LeaseChange) {
+        if change.to == LeaseEnd::Discard
+            && let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.cut().is_some())
+        {
+            queue.keep(self.turn, self.stats, change.sequence, 1);
+        }
+        self.delete_taken(id, change.sequence, 1);
     }
 
     fn delete_taken(&mut self, id: QueueId, first: Sequence, len: u64) {

@@ -21,15 +21,13 @@ pub(crate) struct Cut {
     pub(crate) item: Option<QueueId>,
     /// Messages from this sequence on have arrived after the change.
     pub(crate) end: Sequence,
-    /// Whether it keeps them however they leave.
-    pub(crate) takes_all: bool,
     /// When it began or last kept something, in monotonic time.
     pub(crate) active_at: Time,
 }
 
 impl Cut {
     pub(crate) fn new(item: Option<QueueId>, end: Sequence, now: Time) -> Cut {
-        Cut { item, end, takes_all: false, active_at: now }
+        Cut { item, end, active_at: now }
     }
 }
 
@@ -65,9 +63,13 @@ impl Queue {
     #[cold]
     pub(super) fn keep_cut_off(&mut self, turn: &mut Turn, stats: &mut Stats, removal: Removal) {
         let Removal { first, len, exit, is_logged, .. } = removal;
-        if is_logged || !(exit.is_cut() || self.cut().is_some_and(|cut| cut.takes_all)) {
-            return;
+        if !is_logged && exit.is_cut() {
+            self.keep(turn, stats, first, len);
         }
+    }
+
+    /// The same, whatever removes them.
+    pub(crate) fn keep(&mut self, turn: &mut Turn, stats: &mut Stats, first: Sequence, len: u64) {
         let Some(cut) = self.active_cut(turn, first) else { return };
         let len = len.min(cut.end - first);
         let Some(mut item) = cut.item.map(|id| NewItem::reopen(id, turn)) else {
@@ -116,6 +118,11 @@ impl Queue {
         [stored, Some(self.volatile())].map(|runs| runs.into_iter().flat_map(|runs| runs.iter()))
     }
 
+    /// Whether a policy has changed its expiry, and it has not been used since.
+    pub(crate) fn has_new_expiry(&self) -> bool {
+        self.rare().and_then(|rare| rare.expiry.as_ref()).is_some_and(|expiry| expiry.is_new)
+    }
+
     /// Whether its limits may discard some of the messages that it has now.
     pub(crate) fn exceeds_limits(&self, ledger: &Ledger, now: Time) -> bool {
         if let Some(stream) = self.stream() {
@@ -135,7 +142,8 @@ impl Queue {
             .zip(oldest)
             .is_some_and(|(ms, oldest)| now.since(oldest) >= Duration::from_millis(ms));
         let replaces = self.policies().definition().is_some_and(|it| it.last_value_key.is_some());
-        is_too_long || is_too_old || replaces && messages > 1
+        let expires = self.has_new_expiry() && self.consumers.is_empty();
+        is_too_long || is_too_old || replaces && messages > 1 || expires && messages > 0
     }
 
     /// At most how many of its messages have arrived until `until`, and whether that is exact. Of a

@@ -120,11 +120,13 @@ pub(crate) struct Expiry {
     pub(crate) used_at: Time,
     /// When its timer is set; [`Time::NEVER`] if it is not.
     pub(crate) timer_at: Time,
+    /// Whether the time has run since a policy changed it.
+    pub(crate) is_new: bool,
 }
 
 impl Default for Expiry {
     fn default() -> Expiry {
-        Expiry { used_at: Time(0), timer_at: Time::NEVER }
+        Expiry { used_at: Time(0), timer_at: Time::NEVER, is_new: false }
     }
 }
 

@@ -62,7 +62,7 @@ impl Queues {
         let Some(queue) = self.table.get_mut(&id) else { return };
         let Some(expires_ms) = queue.options().expires_ms else { return };
         let expiry = queue.rare_mut().expiry.get_or_insert_default();
-        expiry.used_at = now;
+        (expiry.used_at, expiry.is_new) = (now, false);
         // One timer for each queue, however often it is used; it is set anew when it runs out.
         if expiry.timer_at == Time::NEVER {
             let at = now + Duration::from_millis(expires_ms);

@@ -152,9 +152,11 @@ impl Router<'_> {
             self.stats.count_exit(queue, exit, 1);
         }
         for queue in volatile {
+            // A delay counts from the arrival, and a restore must not start it again.
+            let kept = keeps.filter(|_| matches!(exit, Exit::Transferred));
             let run = MessageRun {
                 first: self.queues.early_sequence(queue, 1),
-                enqueued_at: self.turn.clock.log,
+                enqueued_at: kept.map_or(self.turn.clock.log, |(at, _)| at),
                 delivery_count: 0,
                 annotations: self
                     .routing

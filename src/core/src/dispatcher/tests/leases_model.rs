@@ -290,7 +290,7 @@ impl Model {
         let expected = others.unwrap_or(LeaseAnswer::Done);
         if others.is_none() {
             match to {
-                LeaseEnd::Delete => message.place = Place::Gone,
+                LeaseEnd::Delete | LeaseEnd::Discard => message.place = Place::Gone,
                 LeaseEnd::NotDelivered if is_own => message.place = Place::Ready,
                 LeaseEnd::NotDelivered => {}
                 LeaseEnd::UnlessChanged(_) if !is_own || was_changed => {}

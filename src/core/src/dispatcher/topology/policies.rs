@@ -301,7 +301,8 @@ impl Catalog {
         let expires_ms = queue.options().expires_ms;
         if expires_ms != before {
             let timer_at = expires_ms.map(|ms| now + Duration::from_millis(ms));
-            queue.rare_mut().expiry = timer_at.map(|timer_at| Expiry { used_at: now, timer_at });
+            queue.rare_mut().expiry =
+                timer_at.map(|timer_at| Expiry { used_at: now, timer_at, is_new: true });
             if let Some(timer_at) = timer_at {
                 queues.wake_at(timer_at, id);
             }

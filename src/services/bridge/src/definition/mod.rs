@@ -249,6 +249,17 @@ impl Input {
         }
     }
 
+    /// Whether the other broker would discard the durable subscription of `old` for this one.
+    pub(crate) fn discards_subscription(&self, old: &Input) -> bool {
+        use JmsSource::Topic;
+        let differs = match (self, old) {
+            (Input::Amqp10(_, new), Input::Amqp10(_, old)) => new != old,
+            (Input::OpenWire(_, Topic(new)), Input::OpenWire(_, Topic(old))) => new != old,
+            _ => false,
+        };
+        differs && self.subscribes() && old.subscribes()
+    }
+
     /// The exchange and the key that the bridge's own queue is bound with.
     pub(crate) fn binding(&self) -> Option<&(String, String)> {
         match self {

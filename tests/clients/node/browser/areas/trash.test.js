@@ -4,7 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 
-import { checkPage, open, session } from '../console.js'
+import mqtt from 'mqtt'
+
+import { PORTS, checkPage, open, session } from '../console.js'
 
 const ui = session()
 const api = (method, path, body) => ui.api(method, path, body)
@@ -76,6 +78,21 @@ test('a deleted virtual host is restored', async () => {
   await submit('Delete')
   await restore('shop', /shop.*virtual host, deleted.*2/)
   assert.equal(await held('queue', 'invoices', 'shop'), 2)
+})
+
+test('retained messages are deleted only with their own confirmation', async () => {
+  await api('PUT', 'vhosts/plant', {})
+  const device = await mqtt.connectAsync(`mqtt://127.0.0.1:${PORTS.mqtt}`, { username: 'plant:guest', password: 'guest' })
+  await device.publishAsync('status', 'on', { qos: 1, retain: true })
+  await device.endAsync()
+  await open(ui.page, 'vhosts/plant')
+  await press('Delete')
+  await ui.dialog.getByLabel('to confirm').fill('plant')
+  await press('Delete', ui.dialog)
+  assert.equal((await api('GET', 'vhosts/plant')).name, 'plant')
+  await ui.dialog.getByLabel('Delete 1 retained message permanently').check()
+  await submit('Delete')
+  assert.ok(!(await api('GET', 'vhosts')).some(({ name }) => name === 'plant'))
 })
 
 test('a retention below the age of messages counts them, and puts them into the trash', async () => {

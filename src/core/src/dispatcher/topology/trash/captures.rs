@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::trash::Captured;
-use isthmus_model::{CommandError, Lifetime, QueueId, Table, Time, Value};
+use isthmus_model::{CommandError, Destination, Lifetime, QueueId, Table, Time, Value};
 
-use super::{NewItem, check_record};
+use super::{ALL_SEQUENCES, NewItem, check_record};
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::{Cut, Queue, TRASH_RECORD};
 use crate::dispatcher::topology::{Catalog, TopologyEditor};
-use crate::trash_record::{self, BYTES, GROUP, IS_CUT, IS_LOST, ROOM, TIME, USER, VHOST};
+use crate::trash_record::{self, BYTES, EXPIRES, GROUP, IS_CUT, IS_LOST, ROOM, TIME, USER, VHOST};
 
 /// What an open item captures: a list of queue IDs, `vhost` or `limits`.
 const CAPTURES: &str = "captures";
@@ -22,8 +22,8 @@ const CAPTURES: &str = "captures";
 const CUT_FROM: &str = "cut-from";
 /// The first sequence of that queue that arrived after the change.
 const CUT_END: &str = "cut-end";
-/// Set if it also gets the messages that are acknowledged.
-const CUT_ALL: &str = "cut-all";
+/// Set if a service empties that queue for a deletion.
+const IS_DRAIN: &str = "drain";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Scope {
@@ -149,7 +149,7 @@ impl TopologyEditor<'_> {
         // The service records what it discards.
         if capture.record.get(IS_LOST).is_none() && queue.messages() > 0 {
             let mut record = capture.record.clone();
-            trash_record::set(&mut record, CUT_ALL, Value::Bool(true));
+            trash_record::set(&mut record, IS_DRAIN, Value::Bool(true));
             trash_record::add_declaration(&mut record, &queue.def, queue.attributes());
             self.begin_cut(id, record);
         }
@@ -160,9 +160,8 @@ impl TopologyEditor<'_> {
         let (Some(queue), now) = (self.queues.get(item), self.turn.clock.monotonic) else { return };
         self.catalog.captures.extend(Capture::of(queue, now).map(|capture| (item, capture)));
         let end = queue.item_record().map_or(0, |record| trash_record::number(record, CUT_END));
-        let takes_all = queue.item_record().is_some_and(|record| record.get(CUT_ALL).is_some());
         if let Some(source) = queue.cut_from().and_then(|id| self.queues.get_mut(id)) {
-            source.rare_mut().cut = Some(Cut { takes_all, ..Cut::new(Some(item), end, now) });
+            source.rare_mut().cut = Some(Cut::new(Some(item), end, now));
         }
     }
 
@@ -198,6 +197,19 @@ impl TopologyEditor<'_> {
         self.finish_item(NewItem { id: item, entry: self.turn.proposals.next_number() });
     }
 
+    /// The first fields of the item for a queue that a new expiry has deleted, if it has a cut.
+    pub(super) fn record_of_expired(&self, queue: &Queue) -> Option<Table> {
+        queue.rare().filter(|rare| rare.has_expired && queue.has_new_expiry())?;
+        let cut = queue.cut()?.item.and_then(|item| self.queues.get(item)?.item_record());
+        let user = cut.and_then(|record| record.get(USER)?.as_str()).unwrap_or_default();
+        let mut record = trash_record::new(user, self.turn.unix_time().as_millis(), 0);
+        trash_record::set(&mut record, EXPIRES, Value::Uint(queue.options().expires_ms?));
+        if cut.is_none() {
+            trash_record::set(&mut record, IS_LOST, Value::Bool(true));
+        }
+        Some(record)
+    }
+
     /// Ends the cut of a queue, if it has one.
     pub(crate) fn end_cut(&mut self, id: QueueId) {
         let queue = self.queues.get_mut(id).filter(|queue| queue.cut().is_some());
@@ -210,8 +222,9 @@ impl TopologyEditor<'_> {
     pub(crate) fn begin_cut(&mut self, id: QueueId, mut record: Table) {
         self.end_cut(id);
         let Some(queue) = self.queues.get_mut(id) else { return };
-        let (vhost, name, end) =
-            (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name), queue.next);
+        let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+        // Messages still arrive until the service has noticed the deletion.
+        let end = if record.get(IS_DRAIN).is_some() { ALL_SEQUENCES } else { queue.next };
         queue.rare_mut().cut = Some(Cut::new(None, end, self.turn.clock.monotonic));
         if record.get(IS_LOST).is_none() {
             trash_record::set(&mut record, CUT_FROM, Value::Uint(id.0));
@@ -263,16 +276,36 @@ impl Dispatcher {
         }
     }
 
-    /// For how long an open item has got nothing, as far as this term knows; `None` if it is closed.
+    /// For how long an open item has had nothing to wait for, as far as this term knows; `None` if it
+    /// is closed.
     pub(super) fn idle_time_of(&self, item: &Queue) -> Option<std::time::Duration> {
+        let now = self.turn.clock.monotonic;
         let since = match self.catalog.captures.get(&item.id) {
-            Some(capture) => capture.since,
-            None => {
-                let cut = self.queues.get(item.cut_from()?).and_then(Queue::cut);
-                cut.filter(|cut| cut.item == Some(item.id)).map_or(Time(0), |cut| cut.active_at)
+            Some(Capture { scope: Scope::Queues(ids), .. })
+                if ids.iter().any(|id| self.is_being_drained(*id)) =>
+            {
+                now
             }
+            Some(capture) => capture.since,
+            None => match self.queues.get(item.cut_from()?) {
+                Some(source) if source.cut().is_some_and(|cut| cut.item == Some(item.id)) => {
+                    let active_at = source.cut().filter(|_| !source.has_new_expiry());
+                    active_at.map_or(now, |cut| cut.active_at)
+                }
+                _ => Time(0),
+            },
         };
-        Some(self.turn.clock.monotonic.since(since))
+        Some(now.since(since))
+    }
+
+    /// Whether a service has unbound a queue for a deletion, and still retries some of its messages.
+    fn is_being_drained(&self, id: QueueId) -> bool {
+        let Some(queue) = self.queues.get(id) else { return false };
+        let end = Destination::Queue(Arc::clone(&queue.def.name));
+        let bindings = self.catalog.topology.bindings_to(&queue.vhost, &end);
+        queue.cut().is_some_and(|cut| cut.end == ALL_SEQUENCES)
+            && queue.messages() > 0
+            && bindings.is_ok_and(|mut all| all.next().is_none())
     }
 
     /// Whether some queues still have the policies from before the latest change.

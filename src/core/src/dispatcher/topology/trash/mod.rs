@@ -264,7 +264,8 @@ impl TopologyEditor<'_> {
             // An empty stream still has its offsets.
             None if queue.messages() == 0 && (!is_stream || queue.next == 1) => return None,
             None => {
-                let mut record = self.catalog.captured_record(queue)?;
+                let captured = self.catalog.captured_record(queue);
+                let mut record = captured.or_else(|| self.record_of_expired(queue))?;
                 let short = record.clone();
                 let attributes = queue.attributes().cloned().unwrap_or_default();
                 let (topology, def) = (&self.catalog.topology, &queue.def);

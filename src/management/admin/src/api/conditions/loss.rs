@@ -175,6 +175,7 @@ impl Deleted {
         let is_kept = query::<Permanence>(parts)?.permanent == Some(false);
         let view = api.view().await?;
         let (index, shown) = (api.queue_index(&view).await?, vhost.clone());
+        let topics = api.topics.get().filter(|_| self == Deleted::Queue).cloned();
         let (mut effects, emptied) = spawn_blocking(move || {
             let mut after = view.topology.clone();
             let is_rerouted = match (self, binding) {
@@ -183,8 +184,17 @@ impl Deleted {
                 (_, Some(binding)) => after.unbind(&vhost, &binding).is_ok(),
                 _ => false,
             };
-            let sources =
-                is_rerouted.then(|| dead_letter_targets::lost(&view, &index, &vhost, &after));
+            let sources = is_rerouted.then(|| {
+                let outboxes = topics.iter().flat_map(|it| it.dead_letter_sources(&vhost, &name));
+                let mut all = dead_letter_targets::lost(&view, &index, &vhost, &after);
+                all.extend(outboxes.map(|outbox| QueueEffect {
+                    vhost: vhost.clone(),
+                    name: outbox,
+                    lost_targets: vec![name.clone()],
+                    ..QueueEffect::default()
+                }));
+                all
+            });
             let emptied = (!is_kept).then(|| self.emptied(&view.topology, &vhost, &name));
             (sources.unwrap_or_default(), emptied.unwrap_or_default())
         })

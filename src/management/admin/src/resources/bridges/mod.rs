@@ -96,6 +96,9 @@ pub trait Bridges: crate::BridgeSource {
     /// The differences that the copying of a running migration has left.
     fn drift(&self) -> Vec<isthmus_api::drift::Drift>;
 
+    /// The virtual host and the name of the local queue that is deleted with a bridge.
+    fn buffer(&self, bridge: (&str, &str)) -> Option<(String, String)>;
+
     /// Fails if the bridge's owner is more privileged than `user`.
     fn check_change(&self, user: &dyn User, bridge: (&str, &str)) -> Result<(), CommandError>;
 
@@ -361,16 +364,16 @@ pub(crate) async fn remove(
     bridge: (&str, &str),
     permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
-    use BridgeState::{Drained, Idle, Running};
+    use BridgeState::{Drained, Idle};
     caller.must_manage(api, bridge.0).await?;
     let bridges = api.bridges()?;
     bridges.check_change(&*caller.user, bridge)?;
     if !permanence.is_permanent() && bridges.ends_remote_subscription(bridge) {
         let found = bridges.list(Some(bridge.0), Some(bridge.1)).await;
-        if found.iter().any(|it| !matches!(it.state, Running | Idle | Drained)) {
+        if found.iter().any(|it| !matches!(it.state, Idle | Drained)) {
             return Err(needs_permanent(
-                "the bridge is not forwarding, so its subscription at the other broker may have a \
-                 backlog, which `isthmus bridges drain` forwards",
+                "the bridge is neither idle nor drained, so its subscription at the other broker \
+                 may have a backlog, which `isthmus bridges drain` forwards",
             ));
         }
     }

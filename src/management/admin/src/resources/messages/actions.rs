@@ -120,18 +120,55 @@ pub(super) async fn post(
     job.response().await.map(Either::Right)
 }
 
-/// Starts the job that moves the messages of an item of the trash. `client` is the broker's own.
+/// An item of the trash, and the queue that is to get its messages.
+pub(crate) struct Restorable {
+    item: TrashItem,
+    to: Arc<str>,
+    operation: Arc<Operation>,
+}
+
+impl Restorable {
+    pub(crate) async fn new(api: &Api, item: TrashItem, to: Arc<str>) -> Result<Self, ApiError> {
+        let request = ActOnMessages {
+            action: MessageAction::Move,
+            to: Some(to.to_string()),
+            sequences: None,
+            selector: None,
+            text: None,
+            all: true,
+            dry_run: false,
+        };
+        let operation = Operation::new(api, &item.vhost, Arc::clone(&item.name), request).await?;
+        Ok(Restorable { item, to, operation: Arc::new(operation) })
+    }
+
+    fn audited(&self, messages: u64) -> Changed {
+        let Restorable { item, to, .. } = self;
+        let mut change = Changed::new(Action::Created, MESSAGES, &item.vhost, &item.queue);
+        let target = ValueChange { field: "to".to_owned(), old: None, new: Some((**to).into()) };
+        change.values.extend((*to != item.queue).then_some(target));
+        (change.operation, change.messages) = (Some("restored"), Some(messages));
+        change
+    }
+}
+
+/// Starts the job that restores one queue from the trash, or the `queues` of the object `group`.
 pub(crate) async fn restore(
     api: &Arc<Api>,
     caller: &Caller,
-    client: Client,
-    item: &TrashItem,
-    to: Arc<str>,
+    group: Option<&TrashItem>,
+    queues: Vec<Restorable>,
 ) -> Result<Arc<Job>, ApiError> {
-    let work = restoring(api, client, item, Arc::clone(&to), 0).await?;
-    let (action, vhost, queue) =
-        (MessageAction::Move, item.vhost.to_string(), Arc::clone(&item.name));
-    let task = JobTask { action, vhost, queue, to: Some(to), messages: item.messages };
+    let first = queues.first().ok_or(ApiError::NotFound)?;
+    let item = group.unwrap_or(&first.item).clone();
+    let task = JobTask {
+        action: MessageAction::Move,
+        vhost: item.vhost.to_string(),
+        queue: Arc::clone(&item.name),
+        to: group.is_none().then(|| Arc::clone(&first.to)),
+        messages: queues.iter().map(|queue| queue.item.messages).sum(),
+    };
+    let work = restoring(api, &task, item, queues).await?;
     api.jobs.start_restore(caller.user.name(), task, work)
 }
 
@@ -142,50 +179,56 @@ type Work = Box<dyn FnOnce(Arc<Job>) -> BoxFuture<'static, Result<(), CommandErr
 pub(super) async fn rest_of_restore(api: &Arc<Api>, task: &JobTask) -> Result<Work, ApiError> {
     let items = api.inspect(|leader| leader.dispatcher().trash(leader.ledger())).await?;
     let item = items.into_iter().find(|item| *item.vhost == *task.vhost && item.name == task.queue);
-    let (Some(item), Some(to)) = (item, task.to.clone()) else {
+    let Some(item) = item else {
         return Err(CommandError::NotFound("its item was deleted from the trash".to_owned()).into());
     };
-    let client = api.broker()?.client(Arc::clone(&item.vhost), Box::new(Unrestricted)).await?;
-    // The stored progress is up to a second old.
-    restoring(api, client, &item, to, task.messages.saturating_sub(item.messages)).await
+    let queues = match task.to.clone() {
+        Some(to) => vec![Restorable::new(api, item.clone(), to).await?],
+        None => api.rest_of_group(item.id).await?,
+    };
+    restoring(api, task, item, queues).await
 }
 
-/// The work of a restore, which has moved `done` messages before.
+/// The work of a restore of `item`, of which `queues` are left.
 async fn restoring(
     api: &Arc<Api>,
-    client: Client,
-    item: &TrashItem,
-    to: Arc<str>,
-    done: u64,
+    task: &JobTask,
+    item: TrashItem,
+    queues: Vec<Restorable>,
 ) -> Result<Work, ApiError> {
-    let (vhost, queue) = (item.vhost.to_string(), Arc::clone(&item.name));
-    let request = ActOnMessages {
-        action: MessageAction::Move,
-        to: Some(to.to_string()),
-        sequences: None,
-        selector: None,
-        text: None,
-        all: true,
-        dry_run: false,
-    };
-    let operation = Arc::new(Operation::new(api, &vhost, queue, request).await?);
-    let mut change = Changed::new(Action::Created, MESSAGES, &vhost, &item.queue);
-    let target = ValueChange { field: "to".to_owned(), old: None, new: Some((*to).into()) };
-    change.values.extend((to != item.queue).then_some(target));
-    let (broker, api, item) = (api.broker()?.clone(), Arc::clone(api), item.clone());
+    let (broker, api, to) = (api.broker()?.clone(), Arc::clone(api), task.to.clone());
+    // Users cannot reach the queues of the trash.
+    let client = broker.client(Arc::clone(&item.vhost), Box::new(Unrestricted)).await?;
+    // The stored progress is up to a second old.
+    let done = task.messages.saturating_sub(queues.iter().map(|it| it.item.messages).sum());
     Ok(Box::new(move |job| {
-        let (owner, id) = (Arc::clone(&api), item.id.0);
+        let (owner, id, is_group) = (Arc::clone(&api), item.id, to.is_none());
         let audited = api.audit_messages((&item.vhost, &item.queue), async move {
-            let goals = Goals::from_iter((done > 0).then_some((to, done)));
+            let goals = Goals::from_iter(to.filter(|_| done > 0).map(|to| (to, done)));
             let mut progress = Progress { done, goals, looked_at: done };
-            let result = operation.run(&broker, &client, &job, &mut progress).await;
-            // The next leader continues the restore, and records all of it.
-            if matches!(result, Err(CommandError::NotLeader)) || job.save().await.is_err() {
-                return (Err(CommandError::NotLeader), Vec::new());
+            let (mut result, mut changes, mut recorded) = (Ok(()), Vec::new(), 0);
+            progress.report(&job, &Counts::default());
+            for queue in queues.iter().take_while(|_| !job.is_stopping()) {
+                let moved = queue.operation.run(&broker, &client, &job, &mut progress).await;
+                // The next leader continues the restore, and records the rest of it.
+                if matches!(moved, Err(CommandError::NotLeader)) || job.save().await.is_err() {
+                    return (Err(CommandError::NotLeader), changes);
+                }
+                let left = owner.finish_restore(queue.item.id).await;
+                result = result.and(moved);
+                // The progress shows only what the last queue has left.
+                if is_group && left > 0 && !job.is_stopping() {
+                    let why = format!("queue '{}' did not take {left} of its messages", queue.to);
+                    result = result.and(Err(CommandError::Precondition(why)));
+                }
+                let messages = progress.done - std::mem::replace(&mut recorded, progress.done);
+                changes.extend((messages > 0).then(|| queue.audited(messages)));
             }
-            owner.finish_restore(id).await;
-            (change.operation, change.messages) = (Some("restored"), Some(progress.done));
-            (result, Vec::from_iter((progress.done > 0).then_some(change)))
+            if is_group {
+                // Otherwise it expires.
+                owner.finish_group(id).await.ok();
+            }
+            (result, changes)
         });
         Box::pin(async { audited.await? })
     }))

@@ -15,7 +15,7 @@ use isthmus_model::{Lifetime, QueueId, Table, TopologyChange, Value};
 use tokio::time::{Instant, sleep};
 
 use super::admission::{Admission, Contents};
-use super::record::{IS_INCOMPLETE, Item};
+use super::record::{HOME, IS_INCOMPLETE, Item};
 use super::routes::Object;
 use super::rule::Permanence;
 use super::subjects::{Names, Subject};
@@ -243,6 +243,9 @@ async fn describe(
     queues: &[TrashCandidate],
 ) -> Result<Table, ApiError> {
     let Some((kind, name)) = subject.identity.clone() else { return Ok(record) };
+    if let Some(home) = &subject.home {
+        trash_record::set(&mut record, HOME, Value::String(home.to_string()));
+    }
     let mut definitions = std::mem::take(&mut subject.definitions);
     // Services declare their own queues, and exclusive ones end with their connections.
     let declared = queues.iter().filter(|queue| {

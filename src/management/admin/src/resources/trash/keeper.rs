@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_broker::trash_record::EXPIRES;
 use isthmus_broker::{CUT_IDLE_TIME, Environment, LeaderService};
 use isthmus_model::loss::{Loss, LossReason, Subject, SubjectKind};
 use isthmus_model::trash::TrashOp;
@@ -125,8 +126,13 @@ impl Keeper {
             };
             let item = items.remove(first);
             (bytes, count) = (bytes - item.bytes(), count.saturating_sub(1));
-            // The size of a cut shows only now, so it was never admitted.
-            self.evict(&item, item.is_open_cut().then_some(LossReason::NotInTrash)).await?;
+            // The size of these shows only now, so they were never admitted.
+            let has_expired = item.stored.record.get(EXPIRES).is_some() && item.bytes() > bytes_max;
+            self.evict(
+                &item,
+                (item.is_open_cut() || has_expired).then_some(LossReason::NotInTrash),
+            )
+            .await?;
         }
         Ok(())
     }

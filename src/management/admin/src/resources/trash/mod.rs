@@ -3,6 +3,7 @@
 mod admission;
 mod captures;
 mod keeper;
+mod obstacles;
 mod record;
 mod restore;
 mod routes;
@@ -137,16 +138,15 @@ impl Api {
         Ok(())
     }
 
-    /// Deletes an item once all its messages are restored.
-    pub(crate) async fn finish_restore(&self, id: u64) {
-        let id = QueueId(id);
+    /// Deletes an item once all its messages are restored. Returns how many are left.
+    pub(crate) async fn finish_restore(&self, id: QueueId) -> u64 {
         let item = self.inspect(move |leader| leader.dispatcher().trash_item(leader.ledger(), id));
-        if let Ok(Some(item)) = item.await
-            && item.messages == 0
-        {
+        let Ok(Some(item)) = item.await else { return 0 };
+        if item.messages == 0 {
             // Otherwise it expires.
             self.manage_trash(TrashOp::Delete(id)).await.ok();
         }
+        item.messages
     }
 
     pub(crate) fn write_trash(&self, page: &mut Page) {

@@ -20,6 +20,9 @@ use super::TrashLimits;
 /// Set in the record of a group whose definitions were too large.
 pub(super) const IS_INCOMPLETE: &str = "incomplete";
 
+/// The virtual host of a bridge whose buffer was in another.
+pub(super) const HOME: &str = "home";
+
 /// What users see as one item: a queue or stream, or another object with its queues.
 pub(super) struct Item {
     pub(super) stored: isthmus_broker::TrashItem,
@@ -119,9 +122,10 @@ impl Item {
     }
 
     pub(super) fn show(&self, limits: TrashLimits) -> TrashItem {
+        let home = self.stored.record.get(HOME).and_then(Value::as_str);
         TrashItem {
             id: self.stored.id.0,
-            vhost: self.stored.vhost.to_string(),
+            vhost: home.unwrap_or(&self.stored.vhost).to_owned(),
             kind: self.kind,
             queue: self.stored.queue.to_string(),
             operation: self.operation,

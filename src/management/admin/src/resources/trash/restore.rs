@@ -1,5 +1,6 @@
 //! Restores an item of the trash: in one step where its queues are unused, and otherwise by a job.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Json;
@@ -10,20 +11,21 @@ use isthmus_api::jobs::JobState;
 use isthmus_api::previews::ValueChange;
 use isthmus_api::trash::{RestoreFromTrash, TrashKind, TrashOperation, TrashRestore};
 use isthmus_broker::topology::{HOLDING_PREFIX, is_service_queue};
-use isthmus_broker::{Client, Definition, TrashItem, trash_record};
+use isthmus_broker::{Definition, TrashItem, trash_record};
 use isthmus_contract::Command;
 use isthmus_model::internal::{QUERY_INPUT_PREFIX, QUERY_STREAM_PREFIX, parked_from};
 use isthmus_model::trash::TrashOp;
 use isthmus_model::{Action as Access, CommandError, QueueId, SettingKind, TopologyChange, Use};
 use serde_json::json;
 
+use super::obstacles::Obstacle;
 use super::record::Item;
 use super::{AUDITED, authorize};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::{Api, ApiError, ApiState, request};
 use crate::resources::audit_log::{Action, Changed, MESSAGES};
-use crate::resources::messages::actions;
+use crate::resources::messages::actions::{self, Restorable};
 use crate::resources::messages::jobs::Job;
 
 const NAME_BYTES_MAX: usize = 255;
@@ -32,7 +34,28 @@ const NAME_BYTES_MAX: usize = 255;
 struct Outcome {
     job: Option<Arc<Job>>,
     messages: u64,
+    messages_left: u64,
     left_out: Vec<LeftOut>,
+}
+
+impl Outcome {
+    /// Reports that the messages of one queue stay in the trash.
+    fn leave(&mut self, part: &TrashItem, obstacle: &Obstacle) {
+        let (code, why, action) = match obstacle {
+            Obstacle::Missing(why) => (
+                LeftOutCode::NotFound,
+                why,
+                "restore or create what is missing, and repeat this restore",
+            ),
+            Obstacle::Replaced(why) => {
+                (LeftOutCode::Exists, why, "restore them from `isthmus trash list` with --to")
+            }
+        };
+        let entry = json!({ "vhost": &*part.vhost, "name": &*part.queue });
+        let why = format!("its messages stay in the trash: {why}");
+        self.messages_left += part.messages;
+        self.left_out.push(LeftOut::new("queues", &entry, code, why, action));
+    }
 }
 
 pub(super) async fn post(
@@ -48,13 +71,13 @@ pub(super) async fn post(
         let _turn = api.trash.turn.lock().await;
         restore(&api, &caller, id, to).await
     });
-    let Outcome { job, messages, left_out } =
+    let Outcome { job, messages, messages_left, left_out } =
         restoring.await.unwrap_or(Err(ApiError::Unavailable))?;
     let (status, job) = match job {
         Some(job) => job.response().await.map(|(status, Json(job))| (status, Some(job)))?,
         None => (StatusCode::OK, None),
     };
-    Ok((status, Json(TrashRestore { job, messages, left_out })))
+    Ok((status, Json(TrashRestore { job, messages, messages_left, left_out })))
 }
 
 async fn restore(
@@ -124,7 +147,10 @@ async fn restore_queue(
             "to: what a retention has cut off is restored as a new stream, which needs a name";
         return Err(ApiError::Invalid(why.to_owned()));
     }
-    if *is_stream || is_delayed {
+    if is_delayed {
+        return restore_delayed(api, caller, item).await;
+    }
+    if *is_stream {
         if !(1..=NAME_BYTES_MAX).contains(&target.len()) {
             return Err(ApiError::Invalid(format!("to: a name has 1 to {NAME_BYTES_MAX} bytes")));
         }
@@ -137,11 +163,11 @@ async fn restore_queue(
                 other => other,
             })?;
     }
-    if declares && !is_delayed {
+    if declares {
         outcome.left_out = api.restore_definitions(item.definitions()?).await?;
         outcome.left_out.extend(item.omitted_bindings());
     }
-    if *is_stream || is_delayed {
+    if *is_stream {
         return Ok(outcome);
     }
     let own = api.trash_client(vhost).await?;
@@ -160,11 +186,49 @@ async fn restore_queue(
         }
         found => drop(found?),
     }
-    outcome.job = Some(start_job(api, caller, own, &item.stored, target).await?);
+    must_not_expire(api, &item.stored, &target).await?;
+    outcome.job = Some(start_job(api, caller, &item.stored, target).await?);
     if declares {
         restore_parked(api, caller, item, &mut outcome).await?;
     }
     Ok(outcome)
+}
+
+/// Refuses a queue that would expire as soon as the one whose messages it is to get.
+async fn must_not_expire(api: &Api, item: &TrashItem, to: &Arc<str>) -> Result<(), ApiError> {
+    let (vhost, name) = (Arc::clone(&item.vhost), Arc::clone(to));
+    let expires_ms = api.inspect(move |leader| {
+        let queue = leader.dispatcher().topology().queue(&vhost, &name).ok()?;
+        leader.dispatcher().queue_options(queue.id)?.expires_ms
+    });
+    let before_ms = trash_record::number(&item.record, trash_record::EXPIRES);
+    match expires_ms.await?.is_some_and(|ms| ms <= before_ms) {
+        true => Err(ApiError::Precondition(format!(
+            "queue '{to}' would expire again; raise or remove `expires` in its policy, or restore to another queue"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Restores delayed messages that are an item of their own.
+async fn restore_delayed(
+    api: &Arc<Api>,
+    caller: &Caller,
+    item: &Item,
+) -> Result<Outcome, ApiError> {
+    let TrashItem { vhost, queue, .. } = &item.stored;
+    if let Some(Obstacle::Missing(why)) = api.obstacles(item).await?.get(queue) {
+        let why = format!("{why}; create what is missing, or restore to a queue");
+        return Err(ApiError::Precondition(why));
+    }
+    api.audit_intent(MESSAGES, vhost, queue).await?;
+    match api.restore_in_one_step(&item.stored, None).await {
+        Err(ApiError::Broker(CommandError::Precondition(_))) => {
+            let job = start_job(api, caller, &item.stored, Arc::clone(queue)).await?;
+            Ok(Outcome { job: Some(job), ..Outcome::default() })
+        }
+        restored => Ok(Outcome { messages: restored?, ..Outcome::default() }),
+    }
 }
 
 /// Restores the parked messages that were deleted with a queue. They are an item of their own.
@@ -182,7 +246,7 @@ async fn restore_parked(
         let own = api.trash_client(vhost).await?;
         own.open_parking(queue).await?;
         let name = Arc::clone(&parked.stored.queue);
-        start_job(api, caller, own, &parked.stored, name).await?.response().await
+        start_job(api, caller, &parked.stored, name).await?.response().await
     };
     let why = match restore.await {
         Ok((_, Json(job))) => {
@@ -190,9 +254,13 @@ async fn restore_parked(
             if job.state == JobState::Done {
                 return Ok(());
             }
+            outcome.messages_left += parked.messages().saturating_sub(job.progress.done);
             format!("job {} has restored only some of its messages so far", job.id)
         }
-        Err(error) => format!("its messages stay in the trash: {error}"),
+        Err(error) => {
+            outcome.messages_left += parked.messages();
+            format!("its messages stay in the trash: {error}")
+        }
     };
     let entry = json!({ "vhost": &**vhost, "name": &*parked.stored.queue });
     let action = "see `isthmus trash list`";
@@ -203,16 +271,10 @@ async fn restore_parked(
 async fn start_job(
     api: &Arc<Api>,
     caller: &Caller,
-    own: Client,
     item: &TrashItem,
     to: Arc<str>,
 ) -> Result<Arc<Job>, ApiError> {
-    if !item.is_stranded {
-        return actions::restore(api, caller, own, item, to).await;
-    }
-    let id = QueueId(api.manage_trash(TrashOp::Return(item.id)).await?);
-    let item = api.inspect(move |leader| leader.dispatcher().trash_item(leader.ledger(), id));
-    actions::restore(api, caller, own, &item.await?.ok_or(ApiError::Unavailable)?, to).await
+    actions::restore(api, caller, None, vec![api.restorable(item, to).await?]).await
 }
 
 /// Whether a definition must exist before the messages of an object of this kind return. The others
@@ -251,12 +313,14 @@ async fn restore_group(api: &Arc<Api>, caller: &Caller, item: &Item) -> Result<O
     if let Some(topics) = api.topics.get() {
         topics.catch_up().await.map_err(|_| ApiError::Unavailable)?;
     }
-    let (mut restored, mut rest) = (std::collections::BTreeSet::new(), Vec::new());
-    let mut parts = Vec::from_iter(&item.parts);
+    let (obstacles, mut restored) = (api.obstacles(item).await?, BTreeSet::new());
+    let (mut parts, mut rest) = (Vec::from_iter(&item.parts), Vec::new());
     // Delayed messages must not use a queue before its own messages are back.
     parts.sort_by_key(|part| part.queue.starts_with(HOLDING_PREFIX));
     for part in parts {
-        if part.queue.starts_with(QUERY_INPUT_PREFIX) {
+        if let Some(obstacle) = obstacles.get(&part.queue) {
+            outcome.leave(part, obstacle);
+        } else if part.queue.starts_with(QUERY_INPUT_PREFIX) {
             rest.push((part, "a restored query starts with a new buffer".to_owned()));
         } else if part.queue.starts_with(QUERY_STREAM_PREFIX) {
             api.manage_trash(TrashOp::Delete(part.id)).await?;
@@ -277,27 +341,70 @@ async fn restore_group(api: &Arc<Api>, caller: &Caller, item: &Item) -> Result<O
     outcome.left_out.extend(api.restore_definitions(queues).await?);
     api.manage_trash(TrashOp::RestoreSessions(*id)).await?;
     outcome.left_out.extend(api.restore_definitions(last).await?);
-    for (part, mut why) in rest {
-        if !part.is_stream && !part.queue.starts_with(HOLDING_PREFIX) {
-            let own = api.trash_client(vhost).await?;
-            match start_job(api, caller, own, part, Arc::clone(&part.queue)).await {
-                Ok(job) => {
-                    outcome.job.get_or_insert(job);
-                    continue;
-                }
-                Err(error) => why = error.to_string(),
-            }
+    let mut queues = Vec::new();
+    for (part, why) in rest {
+        if part.is_stream {
+            outcome.leave(part, &Obstacle::Replaced(why));
+            continue;
         }
-        let entry = json!({ "vhost": &**vhost, "name": &*part.queue });
-        let why = format!("its messages stay in the trash: {why}");
-        let action = "restore them from `isthmus trash list`";
-        outcome.left_out.push(LeftOut::new("queues", &entry, LeftOutCode::Exists, why, action));
+        match api.restorable(part, Arc::clone(&part.queue)).await {
+            Ok(queue) => queues.push(queue),
+            Err(error) => outcome.leave(part, &Obstacle::Replaced(error.to_string())),
+        }
     }
-    api.manage_trash(TrashOp::Delete(*id)).await?;
+    if queues.is_empty() {
+        api.finish_group(*id).await?;
+    } else {
+        outcome.job = Some(actions::restore(api, caller, Some(&item.stored), queues).await?);
+    }
     Ok(outcome)
 }
 
 impl Api {
+    /// Prepares the move of an item's messages to a queue.
+    async fn restorable(&self, item: &TrashItem, to: Arc<str>) -> Result<Restorable, ApiError> {
+        if !item.is_stranded {
+            return Restorable::new(self, item.clone(), to).await;
+        }
+        let id = QueueId(self.manage_trash(TrashOp::Return(item.id)).await?);
+        let item = self.inspect(move |leader| leader.dispatcher().trash_item(leader.ledger(), id));
+        Restorable::new(self, item.await?.ok_or(ApiError::Unavailable)?, to).await
+    }
+
+    async fn group(&self, id: QueueId) -> Result<Option<Item>, ApiError> {
+        Ok(self.trash_items().await?.0.into_iter().find(|item| item.stored.id == id))
+    }
+
+    /// The queues of an object that an interrupted job has yet to restore.
+    pub(crate) async fn rest_of_group(&self, id: QueueId) -> Result<Vec<Restorable>, ApiError> {
+        let Some(item) = self.group(id).await? else { return Ok(Vec::new()) };
+        let (obstacles, mut queues) = (self.obstacles(&item).await?, Vec::new());
+        for part in
+            item.parts.iter().filter(|it| !it.is_stream && !obstacles.contains_key(&it.queue))
+        {
+            match self.restorable(part, Arc::clone(&part.queue)).await {
+                Ok(queue) => queues.push(queue),
+                // The request has reported it.
+                Err(ApiError::Precondition(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(queues)
+    }
+
+    /// Deletes the definitions of a restored object, unless another attempt needs them. What is left
+    /// of its queues then becomes items of their own.
+    pub(crate) async fn finish_group(&self, id: QueueId) -> Result<(), ApiError> {
+        let Some(item) = self.group(id).await? else { return Ok(()) };
+        let obstacles = self.obstacles(&item).await?;
+        let waits =
+            |part: &TrashItem| matches!(obstacles.get(&part.queue), Some(Obstacle::Missing(_)));
+        if !item.parts.iter().any(waits) {
+            self.manage_trash(TrashOp::Delete(id)).await?;
+        }
+        Ok(())
+    }
+
     async fn restore_definitions(&self, all: Vec<Definition>) -> Result<Vec<LeftOut>, ApiError> {
         Ok(self.definitions()?.restore(all, &self.access_keys).await?)
     }

@@ -17,7 +17,7 @@ use isthmus_model::internal::{
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, BindingDef, Destination, Lifetime, QueueId, SettingKey, SettingKind,
-    Table, Value, binding,
+    Table, binding,
 };
 
 use super::routes::Object;
@@ -48,7 +48,7 @@ pub(super) struct Subject {
     pub(super) identity: Option<(TrashKind, String)>,
     /// The queues that may go with it. Some may not exist.
     pub(super) queues: Vec<Arc<str>>,
-    /// Those of them whose messages a service discards before it deletes them.
+    /// Those of them that a service empties before it deletes them.
     pub(super) drained: Vec<Arc<str>>,
     /// Whether a service deletes those after the request.
     pub(super) is_deferred: bool,
@@ -57,6 +57,8 @@ pub(super) struct Subject {
     pub(super) sessions: Vec<SavedSession>,
     /// Its retained messages, which the trash does not keep.
     pub(super) retained: u64,
+    /// Its own virtual host, if its queues are in another.
+    pub(super) home: Option<Arc<str>>,
 }
 
 /// A snapshot of one virtual host.
@@ -66,6 +68,8 @@ struct Finder {
     settings: Settings,
     clients: Clients,
     retained: Retained,
+    /// The virtual host and the name of the buffer of the bridge that is being deleted.
+    buffer: Option<(String, String)>,
 }
 
 impl Api {
@@ -75,7 +79,9 @@ impl Api {
         object: Object,
         names: &Names,
     ) -> Result<Vec<Subject>, ApiError> {
-        let (finder, names) = (self.finder(names.get("vhost")).await?, names.clone());
+        let (mut finder, names) = (self.finder(names.get("vhost")).await?, names.clone());
+        let bridges = self.bridges().ok().filter(|_| object == Object::Bridge);
+        finder.buffer = bridges.and_then(|it| it.buffer((&finder.vhost, names.get("name"))));
         // Deleting a queue is frequent, and its handler sees to the queue itself.
         if object == Object::Queue {
             return Ok(finder.find(object, &names));
@@ -98,6 +104,7 @@ impl Api {
             settings: leader.ledger().settings().clone(),
             clients: leader.ledger().clients().clone(),
             retained: leader.dispatcher().retained().clone(),
+            buffer: None,
         })
         .await
     }
@@ -119,7 +126,7 @@ impl Finder {
                 if names.allows("component", BRIDGE_COMPONENT)
                     && names.allows("action", "delete") =>
             {
-                return self.bridge(name);
+                self.bridge(name)
             }
             Object::Bridge => None,
             Object::Exchange => self.exchange(name),
@@ -254,27 +261,24 @@ impl Finder {
         subject
     }
 
-    /// The bridge with its buffer. One that reads from another virtual host has its buffer there, with
-    /// a hash after the name.
-    fn bridge(&self, name: &str) -> Vec<Subject> {
+    /// The bridge with its buffer, which is in the virtual host that it reads from.
+    fn bridge(&self, name: &str) -> Option<Subject> {
         let key = SettingKey::parameter(&self.vhost, BRIDGE_COMPONENT, name);
-        let Some(setting) = self.setting(key.kind, &key.name) else { return Vec::new() };
-        let buffer = format!("bridge.{name}");
-        let mut all = vec![self.named(TrashKind::Bridge, name, [buffer.as_str().into()])];
-        all[0].definitions.push(setting);
-        if self.topology.queue(&self.vhost, &buffer).is_ok() {
-            return all;
-        }
-        let is_buffer = |queue: &str| {
-            let hash = queue.strip_prefix(&buffer).and_then(|rest| rest.strip_prefix('.'));
-            hash.is_some_and(|hash| hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok())
+        let (setting, kind) = (self.setting(key.kind, &key.name)?, TrashKind::Bridge);
+        let (vhost, queue) = self.buffer.as_ref()?;
+        let mut subject = if **vhost == *self.vhost {
+            self.named(kind, name, [queue.as_str().into()])
+        } else {
+            // The bridge binds it again.
+            Subject {
+                vhost: vhost.as_str().into(),
+                home: Some(Arc::clone(&self.vhost)),
+                identity: Some((kind, name.to_owned())),
+                ..self.unnamed([queue.as_str().into()])
+            }
         };
-        for vhost in self.topology.vhosts().into_iter().filter(|it| **it != self.vhost) {
-            let queues = pace::each(self.topology.unsorted_queues(vhost).into_iter().flatten());
-            let queues = queues.map(|it| &it.def.name).filter(|name| is_buffer(name)).cloned();
-            all.push(Subject { vhost: Arc::clone(vhost), ..self.unnamed(queues) });
-        }
-        all
+        subject.definitions.push(setting);
+        Some(subject)
     }
 
     fn topic(&self, name: &str) -> Subject {
@@ -292,16 +296,8 @@ impl Finder {
         subject
     }
 
-    /// SNS still delivers to queues and delivery streams, and dead-letters where it can.
     fn add_subscription(&self, subject: &mut Subject, key: &str) {
-        let Some(table) = self.table(SettingKind::Subscription, key) else { return };
-        let is_local =
-            matches!(table.get("protocol").and_then(Value::as_str), Some("sqs" | "firehose"));
-        let attributes = table.get("attributes");
-        let redrives =
-            matches!(attributes, Some(Value::Map(it)) if it.get("RedrivePolicy").is_some());
-        let id = key.rsplit(':').next().filter(|_| !is_local && !redrives);
-        subject.drained.extend(id.map(|id| sns_outbox(id).into()));
+        subject.drained.extend(key.rsplit(':').next().map(|id| sns_outbox(id).into()));
         subject.definitions.extend(self.setting(SettingKind::Subscription, key));
     }
 
@@ -355,11 +351,10 @@ impl Finder {
             vhost: Arc::clone(vhost),
             identity: Some((TrashKind::Vhost, vhost.to_string())),
             queues: queues.iter().map(|queue| Arc::clone(&queue.def.name)).collect(),
-            drained: Vec::new(),
-            is_deferred: false,
             definitions,
             sessions: clients.filter_map(|(key, it)| Finder::saved(key, it, &names)).collect(),
             retained: self.retained.size_of_vhost(vhost).messages,
+            ..Subject::default()
         }
     }
 }

@@ -144,7 +144,7 @@ function controls(vhost, name, own, parameter) {
     resume.hidden = !pause.hidden && now.state !== 'draining'
     edit.hidden = remove.hidden = now.type === 'static'
     mayHaveBacklog = ['mqtt', 'amqp10', 'openwire'].includes(now.src_protocol ?? '') &&
-      !['running', 'idle', 'drained'].includes(now.state)
+      !['idle', 'drained'].includes(now.state)
   }
   return { node, update }
 }

@@ -19,16 +19,19 @@ export async function trashChoice(paths, what) {
     previews.reduce((total, one) => total + (one ? amount(one) : 0), 0)
   const [transient, retained] = [sum((one) => one.kept ? one.transient_messages : 0), sum((one) => one.retained_messages)]
   const permanent = checkbox('Delete permanently', { hint: 'Nothing is kept in the trash, and parked messages are erased too.' })
+  const losesRetained = checkbox(`Delete ${counted(retained, 'retained message')} permanently`,
+    { hint: 'The trash does not keep retained messages.' })
+  losesRetained.input.required = true
+  const retainedChoice = retained > 0 && losesRetained.node
   return {
     messages: sum((one) => one.messages),
-    retained,
+    retainedChoice,
     content: [
       kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, an administrator can restore ${what} from the trash.`,
-        transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`,
-        retained > 0 && ` ${counted(retained, 'retained message')} will be lost.`),
+        transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`),
       lost > 0 && el('p', {}, el('b', {}, `The messages${kept.length > 0 ? ` of ${counted(lost, 'queue')}` : ''} cannot be restored`),
         reason ? `: ${reason}.` : '.'),
-      permanent.node],
+      retainedChoice, permanent.node],
     // The request fails rather than break the promise above.
     query: (at = 0) => permanent.value() ? '?permanent=true'
       : previews[at]?.kept && previews[at].retained_messages === 0 ? '?permanent=false' : '',
@@ -43,6 +46,5 @@ export async function trashChoice(paths, what) {
 export async function trashChoiceOf(kind, { vhost, name }) {
   const choice = await trashChoice([path`trash-preview/${vhost}?kind=${kind}&name=${name}`], 'it with its messages')
   if (choice.messages > 0) return choice
-  const retained = choice.retained > 0 && el('p', {}, `${counted(choice.retained, 'retained message')} cannot be restored.`)
-  return { ...choice, content: [retained], query: () => '' }
+  return { ...choice, content: [choice.retainedChoice], query: () => '' }
 }

@@ -78,7 +78,7 @@ function restore(item) {
       }
       if (skipped.length > 0) {
         inform({ title: 'Some of it was not restored', content: [el('ul', {}, ...skipped.map((one) =>
-          el('li', {}, `${one.section} ${Object.values(one.object).join(', ')}: ${one.reason}`)))] })
+          el('li', {}, `${one.section} ${Object.values(one.object).join(', ')}: ${one.reason}; ${one.action}`)))] })
       }
     },
   })
