@@ -26,6 +26,7 @@ def add_user(site, name, tags, password=None):
 def old(tmp_path):
     with Site(tmp_path / "old") as site:
         add_user(site, "remote", "administrator", SECRET)
+        site.api("PUT", "cluster-name", {"name": "old"})
         site.declare("in")
         yield site
 
@@ -58,11 +59,15 @@ def read(site, user="guest", query=""):
     return {path: site.ask("GET", path + query, user=user)[1]["value"] for path in (BRIDGE, UPSTREAM)}
 
 
+def is_running(links):
+    return [it["status"] for it in links] == ["running"]
+
+
 def assert_connects(site, old):
     site.act("link", "restart")
     site.publish("out", [b"m"])
     assert old.bodies("in", 1) == [b"m"]
-    until(lambda: site.api("GET", "federation-links"), lambda all: [it["status"] for it in all] == ["running"])
+    until(lambda: site.api("GET", "federation-links"), is_running)
     site.wait("link", in_flight=0)
 
 
@@ -93,7 +98,7 @@ def read_routes(site):
         if "get" in methods:
             choices = [names.get(name, ["1"]) for name in re.findall(r"{([^}]+)}", path)]
             for chosen in itertools.product(*choices):
-                yield re.sub(r"{[^}]+}", "{}", path).format(*chosen)
+                yield "/api" + re.sub(r"{[^}]+}", "{}", path).format(*chosen)
 
 
 def test_no_read_route_log_or_file_has_a_secret(site, old):
@@ -102,10 +107,10 @@ def test_no_read_route_log_or_file_has_a_secret(site, old):
     queue_url = f"{old.aws_url}/000000000000/in"
     site.bridge("aws", src_queue="aws", dest_protocol="sqs", dest_uri=queue_url, aws_session_token=SECRET, **aws)
     site.bridge("deleted", src_exchange="amq.direct", src_exchange_key="k", dest_uri=uri(old, SECRET + "x"))
-    until(lambda: site.count("bridge.deleted") == 0)
+    until(lambda: site.api("GET", "exchanges/%2F/amq.direct/bindings/source"))
     site.publish("k", [b"kept"], "amq.direct")
     site.api("DELETE", "parameters/shovel/%2F/deleted")
-    assert [it["kind"] for it in site.api("GET", "trash")] == ["bridge"]
+    until(lambda: site.api("GET", "trash"), lambda all: [it["kind"] for it in all] == ["bridge"])
     migrate(site, old)
 
     paths = [*read_routes(site), "/metrics"]

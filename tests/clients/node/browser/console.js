@@ -48,7 +48,9 @@ export async function visit(browser, address, { width = 1280, colorScheme = 'lig
   const page = await context.newPage()
   // After a slow response, the console waits up to 30 s before it refreshes.
   page.setDefaultTimeout(40_000)
-  page.on('console', (message) => messages.push(message.text()))
+  // Chromium's advice for password managers does not apply to the credentials of other servers.
+  const isAdvice = (text) => /^\[DOM\] (Multiple forms should be contained|Password forms should have)/.test(text)
+  page.on('console', (message) => isAdvice(message.text()) || messages.push(message.text()))
   page.on('request', (request) => { hasDeleted ||= request.method() === 'DELETE' })
   page.on('pageerror', (error) => messages.push(error.message))
   page.on('dialog', (dialog) => {

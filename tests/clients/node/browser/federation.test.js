@@ -27,7 +27,6 @@ test('the diagram shows a broken member, and leads to its links', async () => {
 
 test('an imported upstream is resumed and edited, and a policy selects it through a set', async () => {
   const { page, dialog } = s
-  const upstream = `parameters/federation-upstream/%2F/${encodeURIComponent(MARKUP)}`
   const value = { uri: process.env.ISTHMUS_TEST_UPSTREAM, 'ack-mode': 'on-confirm' }
   const definitions = { queues: [{ vhost: '/', name: 'orders', durable: true }],
     parameters: [{ vhost: '/', component: 'federation-upstream', name: MARKUP, value }] }
@@ -47,7 +46,8 @@ test('an imported upstream is resumed and edited, and a policy selects it throug
   await dialog.getByLabel('Prefetch count').fill('50')
   await press('Save')
   await page.getByText('Upstream saved.').waitFor()
-  assert.deepEqual((await s.api('GET', upstream)).value, { ...value, 'prefetch-count': 50 })
+  const { parameters } = await s.api('GET', 'definitions?secrets=true')
+  assert.deepEqual(parameters.map((one) => one.value), [{ ...value, 'prefetch-count': 50 }])
 
   await page.getByRole('tab', { name: 'Upstream sets' }).click()
   await press('Create upstream set')

@@ -115,7 +115,6 @@ test('the bridge form and its command hide secrets', async () => {
   const { value } = await s.api('GET', 'parameters/shovel/%2F/hidden')
   assert.deepEqual([value['src-queue'], value['src-uri'], value['dest-aws-secret-access-key']],
     ['other', [`amqp://shop:${SECRET}%2F1@127.0.0.1:${PORTS.aws}`], SECRET])
-  await s.api('DELETE', 'parameters/shovel/%2F/hidden')
 })
 
 test('the upstream form hides its password, and an export has it only on request', async () => {

@@ -41,7 +41,8 @@ export const upstreamPath = (vhost, name) => path`parameters/federation-upstream
 export async function editUpstream(stored, isPaused) {
   const place = stored ? null : await vhostField()
   const vhost = () => stored?.vhost ?? place?.value() ?? '/'
-  const name = el('input', { required: true, value: stored?.name, autocapitalize: 'none', spellcheck: 'false' })
+  const name = el('input', { required: true, value: stored?.name, autocapitalize: 'none', spellcheck: 'false',
+    autocomplete: 'off' })
   const { uri = [], ...before } = stored?.value ?? {}
   const uris = el('textarea', { required: true, rows: 2, class: 'code', spellcheck: 'false',
     placeholder: 'amqps://user@host/vhost' }, [uri].flat().join('\n'))
