@@ -152,8 +152,8 @@ def test_splitting_a_table_repeats_nothing_unless_confirmed(sql, name, second):
     assert results() == [1, 2, 2, 3, 3]
 
 
-def test_splitting_a_topics_table_skips_nothing_unless_confirmed(sql, name):
-    sql.create_stream(name)
+def test_splitting_a_topics_table_skips_nothing_unless_confirmed(sql):
+    name = sql.create_stream("halved")
     whole = f"CREATE TABLE b (s STRING) WITH ({topic(name)});" + copy(topic(name), stream(name))
     sql.create(name, whole, paused=True)
     sql.publish(name, [{"s": "z"}], "amq.topic")
@@ -187,7 +187,9 @@ def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> N
     assert send_times(sql, name, 3, 1001) == [102]
 
 
-def test_over_remembers_a_key_until_a_time_limit_is_added(sql, name):
+def test_over_remembers_a_key_until_a_time_limit_is_added(sql):
+    name = sql.create_stream("remembered")
+
     def text(option):
         return (
             f"CREATE TABLE i (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({option});"
@@ -198,7 +200,7 @@ def test_over_remembers_a_key_until_a_time_limit_is_added(sql, name):
     def send_days(*days):
         return send_times(sql, name, *((day - 200) * 86_400_000 for day in days))
 
-    sql.create(sql.create_stream(name), text(topic(name)))
+    sql.create(name, text(topic(name)))
     assert send_days(0, 30, 31) == [1, 2]
     sql.create(name, text(f"{topic(name)}, 'over.state-ttl' = '7 d'"))
     assert send_days(32) == [1, 2, 3]
