@@ -149,9 +149,10 @@ def test_the_archive_of_a_replaced_topic_becomes_a_stream(host, cli) -> None:
     for number in range(COUNT):
         host("POST", "topics/{vhost}/news.fifo/publish", {"message": str(number), "group_id": "g"})
     eventually(lambda: host.held("topic", "news.fifo") == COUNT)
-    cli("topics delete news.fifo")
+    host("DELETE", "vhosts/{vhost}")
+    host("PUT", "vhosts/{vhost}")
     host("PUT", "topics/{vhost}/news.fifo", topic)
-    assert "there is a new topic" in cli("trash restore news.fifo", 1)
+    assert "there is a new topic" in cli(f"trash restore {host.name}", 1)
     (archive,) = [item for item in host.trash() if item["kind"] == "stream"]
     cli(f"trash restore --id {archive['id']} --to earlier")
     assert len(read_stream(host, "earlier", COUNT)) == COUNT
@@ -238,7 +239,8 @@ def test_the_buffer_in_another_virtual_host_outlives_that_of_its_bridge(host) ->
     other = Host(host.broker, f"{host.name}-other")
     value = {"src-uri": f"amqp:///{other.name}", "src-exchange": "amq.topic", "src-exchange-key": "up"}
     host("PUT", "parameters/shovel/{vhost}/uplink", {"value": value | {"dest-uri": f"amqp://{UNREACHABLE}"}})
-    (binding,) = eventually(lambda: other("GET", "exchanges/{vhost}/amq.topic/bindings/source"))
+    eventually(lambda: other("GET", "exchanges/{vhost}/amq.topic/bindings/source"))
+    (binding,) = other("GET", "exchanges/{vhost}/amq.topic/bindings/source")
     other.publish("amq.topic", "up")
     host("DELETE", "vhosts/{vhost}")
     eventually(lambda: other("GET", "exchanges/{vhost}/amq.topic/bindings/source") == [])

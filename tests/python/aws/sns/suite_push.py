@@ -386,7 +386,8 @@ def test_the_backlog_of_a_deleted_application_is_kept_in_the_trash(tmp_path: Pat
         for text in "a", "b":
             push.publish(TargetArn=endpoint, Message=text)
         assert api(broker, "DELETE", f"sns/%2F/applications/GCM/{application.name}")[0] == 204
-        [item] = eventually(lambda: api(broker, "GET", "trash")[1])
+        eventually(lambda: api(broker, "GET", "trash")[1])
+        [item] = api(broker, "GET", "trash")[1]
         api(broker, "PUT", "queues/%2F/unsent", {"durable": True})
         restored = api(broker, "POST", f"trash/{item['id']}/restore", {"to": "unsent"})[1]
         assert (item["messages"], restored["job"]["done"]) == (2, 2)
