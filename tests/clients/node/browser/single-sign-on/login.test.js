@@ -86,7 +86,7 @@ test('groups behind an opaque token grant access; the wanted page opens; logging
   await logInAs('admin', `${CLUSTER}#/vhosts/%2F?tab=permissions`)
   assert.equal(page.url(), `${CLUSTER}#/vhosts/%2F?tab=permissions`)
   await page.getByRole('link', { name: 'guest' }).waitFor()
-  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['administrator'] }])
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['administrator'], is_internal_user: false }])
   assert.equal((await ask('vhosts/by-sso', 'PUT'))[0], 201)
   assert.equal((await admin('GET', 'activity'))[0].user, 'oidc:admin')
 
@@ -108,7 +108,7 @@ test('groups behind an opaque token grant access; the wanted page opens; logging
 
 test('a provider’s user does not become the local user of that name', async () => {
   await logInAs('guest', `${CLUSTER}#/users`)
-  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:guest', tags: ['management'] }])
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:guest', tags: ['management'], is_internal_user: false }])
   assert.deepEqual(await ask('access-keys'), [200, []])
   assert.equal((await ask('access-keys', 'POST', { user: 'guest' }))[0], 403)
   const declare = async (name) => (await ask(`queues/-/-?in=%2F&in=${name}`, 'PUT', { durable: true }))[0]
@@ -178,7 +178,7 @@ test('a public client gets roles and scopes from a JWT; without a refresh token 
   // Long enough to load the console on a busy machine.
   provider.lifetime = 12
   await logInAs('admin', `${SINGLE}#/vhosts`)
-  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['management'] }])
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['management'], is_internal_user: false }])
   assert.deepEqual((await ask('vhosts'))[1].map(({ name }) => name), ['/'])
   await page.getByRole('heading', { name: 'Log in again' }).waitFor()
   provider.lifetime = 600
