@@ -4405,7 +4405,7 @@ export interface TrashPreview {
   transient_messages: number
 }
 export interface TrashRestore {
-  /** The job that moves the messages of a queue. Null if all were restored in one step. */
+  /** The job that adds messages to queues that are in use. Null if all were restored in one step. */
   job: JobStatus | null
   /** The definitions that could not be restored, and the messages that stay in the trash. */
   left_out: LeftOut[]
@@ -4415,6 +4415,12 @@ export interface TrashRestore {
    * @default 0
    */
   messages: number
+  /**
+   * The messages that stay in the trash, beside those that the job leaves there.
+   *
+   * @default 0
+   */
+  messages_left: number
 }
 export interface UpdateAccessKey {
   /** Whether the key is accepted. */
