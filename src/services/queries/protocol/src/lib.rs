@@ -23,6 +23,7 @@
 pub mod frame;
 mod jobs;
 mod plan;
+pub mod rejected;
 mod runs;
 
 pub use self::jobs::{Assignment, Ended, Job, JobKind, Poll, Problem, Semantics};

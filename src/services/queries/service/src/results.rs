@@ -3,19 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use isthmus_model::{Batch, Destination, Overflow, PublishException, PublishRefusal, Table};
 use isthmus_query_protocol::frame::{self, Record};
 use isthmus_query_protocol::{Commit, PART_BYTES_MAX, RECORD_BYTES_MAX, RESULTS_MAX};
-use serde_json::json;
 
 use crate::Error;
 use crate::targets::Writer;
-
-/// A rejected record keeps this much of its result, and of its error.
-const REJECTED_BODY_BYTES: usize = 128 << 10;
-const ERROR_BYTES: usize = 1_000;
 
 /// A result with its number in the commit.
 pub(crate) type Numbered<'a> = (usize, Record<'a>);
@@ -77,21 +70,6 @@ pub fn fuzz_commit(bytes: &[u8]) {
         let records = results.values().flatten().map(|(_, it)| 16 + it.key.len() + it.body.len());
         assert_eq!(records.sum::<usize>() + part.len(), tail.len());
     }
-}
-
-/// The rejected record for a result that cannot be written.
-pub(crate) fn rejection(error: &str, body: &[u8]) -> String {
-    let kept = &body[..body.len().min(REJECTED_BODY_BYTES)];
-    let (field, text) = match str::from_utf8(body) {
-        Ok(text) => ("body", text[..text.floor_char_boundary(kept.len())].to_owned()),
-        Err(_) => ("body_base64", STANDARD.encode(kept)),
-    };
-    let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
-    let mut rejected = json!({ "reason": "failed", "error": error, field: text });
-    if kept.len() < body.len() {
-        rejected["truncated"] = true.into();
-    }
-    rejected.to_string()
 }
 
 /// The number of a refused result.

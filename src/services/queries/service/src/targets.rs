@@ -14,9 +14,10 @@ use isthmus_model::{
     Resource, TopologyChange,
 };
 use isthmus_query_protocol::frame::Record;
+use isthmus_query_protocol::rejected::{self, Reason};
 use isthmus_query_protocol::{Endpoint, Format, Output};
 
-use crate::results::{Numbered, Tail, Unwritable, Written, rejection};
+use crate::results::{Numbered, Tail, Unwritable, Written};
 use crate::sources::{check_name, find_delivery_stream, find_exchange, find_streams};
 use crate::store::addressed_to;
 use crate::stored::Key;
@@ -223,7 +224,10 @@ impl Writer<'_> {
                         }
                     }
                     match unwritable.get(&number) {
-                        Some(why) => own.push((number, rejection(why, record.body))),
+                        Some(why) => {
+                            let objects = rejected::objects(Reason::Failed, why, None, record.body);
+                            own.extend(objects.into_iter().map(|object| (number, object)));
+                        }
                         None => valid.push((number, record)),
                     }
                 }

@@ -5,21 +5,15 @@ mod special;
 
 use std::collections::VecDeque;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use isthmus_query_protocol::frame::{Malformed, Record};
-use isthmus_query_protocol::{Counts, RESULT_BYTES_MAX, RESULTS_MAX};
-use serde::Serialize;
+pub use isthmus_query_protocol::rejected::{Reason, Source};
+use isthmus_query_protocol::{Counts, RESULT_BYTES_MAX, RESULTS_MAX, rejected};
 
 pub use self::encoder::{Encoder, KEY_BYTES_MAX, type_name};
 
 /// A chunk is full at a tenth of what a commit takes.
 const CHUNK_BYTES: usize = RESULT_BYTES_MAX / 10;
 const CHUNK_RECORDS: usize = RESULTS_MAX / 10;
-
-/// A rejected record keeps this much of its body. Escaped for JSON, it still fits a result.
-const REJECTED_BODY_BYTES: usize = 128 << 10;
-const ERROR_BYTES: usize = 1_000;
 
 /// Records for one output, as the protocol encodes them. `None` is the stream of rejected records.
 pub struct Chunk {
@@ -33,37 +27,6 @@ pub struct Outbox {
     pub chunks: VecDeque<Chunk>,
     /// Since the last commit. `written` is counted when chunks are sent.
     pub counts: Counts,
-}
-
-#[derive(Clone, Copy, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    Late,
-    Unreadable,
-    Failed,
-}
-
-/// Where a rejected record came from.
-#[derive(Serialize)]
-pub struct Source<'a> {
-    pub table: &'a str,
-    pub partition: &'a str,
-    pub offset: u64,
-    pub key: &'a str,
-}
-
-#[derive(Serialize)]
-struct Rejected<'a> {
-    reason: Reason,
-    error: &'a str,
-    #[serde(flatten)]
-    source: Option<Source<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    truncated: bool,
 }
 
 impl Outbox {
@@ -88,17 +51,9 @@ impl Outbox {
             Reason::Unreadable => &mut self.counts.unreadable,
             Reason::Failed => &mut self.counts.failed,
         } += 1;
-        let text = str::from_utf8(body).ok();
-        let kept = &body[..body.len().min(REJECTED_BODY_BYTES)];
-        let rejected = Rejected {
-            reason,
-            error: &error[..error.floor_char_boundary(ERROR_BYTES)],
-            source,
-            body: text.map(|text| &text[..text.floor_char_boundary(kept.len())]),
-            body_base64: text.is_none().then(|| STANDARD.encode(kept)),
-            truncated: kept.len() < body.len(),
-        };
-        self.add(None, "", &serde_json::to_vec(&rejected).expect("its keys are strings"));
+        for object in rejected::objects(reason, error, source, body) {
+            self.add(None, "", object.as_bytes());
+        }
     }
 
     /// How many chunks fit into one commit.
