@@ -12,6 +12,10 @@ def test_another_topic_needs_a_drained_bridge(near: Site, far: Site, name: str) 
     far.publish(name, numbers(3), "amq.topic")
     status, refusal = near.try_bridge(name, src_address=f"topic://{name}.new", **keys)
     assert status >= 400 and "drain the bridge first" in refusal["reason"]
+    stored = near.api("GET", f"parameters/shovel/%2F/{name}")
+    stored["value"]["src-address"] += ".new"
+    [skipped] = near.api("POST", "definitions", {"parameters": [stored]})["left_out"]
+    assert "drain the bridge first" in skipped["reason"]
     near.act(name, "drain")
     near.wait(name, "drained")
     near.bridge(name, src_address=f"topic://{name}.new", **keys)
