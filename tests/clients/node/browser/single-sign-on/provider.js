@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 
 import Provider from 'oidc-provider'
+import { createMemoryAdapter } from 'oidc-provider/lib/adapters/memory_adapter.js'
 
 const API = 'urn:isthmus'
 const API_SCOPE = 'isthmus.read:*/*'
@@ -61,11 +62,13 @@ function configuration(state, { secret, redirectUris }) {
 /** Tests change `groups`, `lifetime`, `isDown` and `tamper` of the result, and read `responses` and `revoked`. */
 export async function startProvider(issuer, options) {
   const state = { groups: {}, lifetime: 600, isDown: false, tamper: null, responses: [], revoked: 0 }
+  // A key rotation replaces the provider, which must keep the refresh tokens.
+  const adapter = createMemoryAdapter()
   let provider
 
   state.rotateKey = () => {
     state.key = newKey()
-    provider = new Provider(issuer, configuration(state, options))
+    provider = new Provider(issuer, { ...configuration(state, options), adapter })
     provider.use(async (context, next) => {
       await next()
       if (context.oidc?.route === 'revocation' && context.status === 200) state.revoked += 1
