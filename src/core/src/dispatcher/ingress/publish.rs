@@ -602,7 +602,8 @@ impl Ingress<'_> {
     fn place(&mut self, batch: &Arc<Batch>, admitted: Admitted, routed: &mut RoutedBatch) {
         let Admitted { queue: id, record, len, delay, .. } = admitted;
         if let Some(owner) = &routed.job_owner
-            && batch.records[record as usize].flags.has(RecordFlags::DELAYED)
+            // A delayed exchange holds no jobs, and would pass these headers on.
+            && self.delays(id).is_some_and(|delays| delays.exchange.is_empty())
         {
             match &mut routed.mark {
                 Some(mark) => Arc::make_mut(mark).headers.merge(&owner.headers),
