@@ -65,20 +65,19 @@ pub fn definition(
             let text = "give password or password_hash, not both";
             return Err(Error::Invalid(text.to_owned()));
         }
+        // Tools set the same password again and again, which must not end the user's logins.
         (Some(password), None) => {
-            hashing.hash(password.as_bytes()).map_err(|error| invalid(&error))?
+            match before.filter(|old| hashing.matches(password.as_bytes(), &old.password_hash)) {
+                Some(before) => before.password_hash.clone(),
+                None => hashing.hash(password.as_bytes()).map_err(|error| invalid(&error))?,
+            }
         }
         (None, Some(hash)) => hash,
         // As in RabbitMQ, such a user can log in only by other means.
         (None, None) => PasswordHash::None,
     };
-    // Tools set the same password again and again, which must not end the user's logins.
-    let is_same = |old: &PasswordHash| match &body.password {
-        Some(password) => hashing.matches(password.as_bytes(), old),
-        None => *old == password_hash,
-    };
     let stamp = match before {
-        Some(before) if is_same(&before.password_hash) => before.stamp,
+        Some(before) if before.password_hash == password_hash => before.stamp,
         Some(before) => Stamp::new(before.stamp.user, &password_hash),
         None => Stamp::random(&password_hash).map_err(|error| invalid(&error))?,
     };
