@@ -87,7 +87,7 @@ def test_the_audit_log_has_counts_and_values_but_no_secrets(isthmus, cli, name) 
         api(isthmus, "PUT", f"users/{name}", {"password": secret, "tags": "management"})
         value = {"uri": f"amqp://user:{secret}@127.0.0.1:1"}
         api(isthmus, "PUT", f"parameters/federation-upstream/%2F/{name}", {"value": value})
-    assert "value.uri (not shown)" in last()
+    assert "secrets (not shown)" in last()
     entries = cli(f"--json audit-log list --filter {name}")
     assert "hush-" not in entries and "$argon" not in entries and "password_hash" in entries
     api(isthmus, "DELETE", f"parameters/federation-upstream/%2F/{name}")

@@ -94,4 +94,5 @@ def test_a_result_that_is_too_large_is_rejected(sql, name):
     counts, results, rejected = run(sql, name, [{"n": 1}, {"n": 2 << 20}, {"n": 2}], insert, "n INT")
     assert counts == {"read": 3, "written": 2, "failed": 1}
     assert results == [{"filler": "x"}, {"filler": "xx"}]
-    assert [each["reason"] for each in rejected] == ["failed"]
+    assert [(each["reason"], each["part"]) for each in rejected] == [("failed", n) for n in range(1, 18)]
+    assert "".join(each["body"] for each in rejected).count("x") == 2 << 20
