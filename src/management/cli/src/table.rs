@@ -79,8 +79,20 @@ pub(super) fn printable(text: &str) -> String {
     text.chars().map(plain).collect()
 }
 
+/// `text` as one word for a shell.
+pub(super) fn shell_word(text: &str) -> String {
+    let text = printable(text);
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-:".contains(c));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_name_is_one_word_for_a_shell() {
+        assert_eq!(["news:1", "Ann's jobs"].map(super::shell_word), ["news:1", r"'Ann'\''s jobs'"]);
+    }
+
     #[test]
     fn columns_are_aligned() {
         let rows = [("jobs", 7, Some(0.5)), ("a\u{1b}[2J", 1200, None)];

@@ -13,7 +13,7 @@ use crate::confirm::{Confirm, counted};
 use crate::objects::{relative_time, uptime};
 use crate::queues::jobs;
 use crate::streams::time_text;
-use crate::table::{cell, printable, table};
+use crate::table::{cell, printable, shell_word, table};
 use crate::{Broker, ManageError, Target, complain, say};
 
 const PATH: &str = "/api/trash";
@@ -329,8 +329,9 @@ impl Undo {
         let Undo::Previewed(preview) = self else { return };
         let vhost = vhost
             .filter(|vhost| *vhost != "/")
-            .map(|vhost| format!(" --vhost {vhost}"))
+            .map(|vhost| format!(" --vhost {}", shell_word(vhost)))
             .unwrap_or_default();
+        let queue = shell_word(queue);
         let lost = match preview.transient_messages {
             0 => String::new(),
             count => format!(", except for {} that only memory held", counted(count, "message")),

@@ -9,7 +9,7 @@ use super::folder::{self, DEFINITIONS, SETTINGS};
 use super::report;
 use super::source::SourceArgs;
 use crate::Host;
-use crate::table::printable;
+use crate::table::shell_word;
 use crate::{ManageError, say};
 
 #[derive(Debug, Args)]
@@ -60,7 +60,5 @@ fn next_step(out: Option<&Path>) -> String {
 
 /// A path as one word for a shell.
 pub(super) fn quoted(path: &Path) -> String {
-    let text = printable(&path.display().to_string());
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    shell_word(&path.display().to_string())
 }
