@@ -16,6 +16,19 @@ pub fn id(user: &Table) -> u64 {
     user.get(ID).and_then(Value::as_i64).map_or(0, i64::cast_unsigned)
 }
 
+/// The bits of an ID that are random. The others are the time at which its user was created.
+const RANDOM_BITS: u32 = 20;
+
+/// The ID of a user who is created at `now_ms`.
+pub fn new_id(now_ms: u64, random: u64) -> u64 {
+    now_ms << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+}
+
+/// When a user was created, in Unix milliseconds; 0 if it has no ID.
+pub fn created_ms(user: &Table) -> u64 {
+    id(user) >> RANDOM_BITS
+}
+
 /// The setting of the user `name`.
 pub fn key(name: &str) -> SettingKey {
     SettingKey::global(SettingKind::User, name)

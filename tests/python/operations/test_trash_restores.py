@@ -134,6 +134,7 @@ def test_a_subscription_waits_for_its_topic(host, cli) -> None:
     cli(f"topics unsubscribe {name.replace(':', ' ')}")
     eventually(lambda: trashed(host) == [(kind, COUNT)])
     cli("topics delete news")
+    assert not [it for it in host("GET", "losses?requested=true") if it["vhost"] == host.name]
     assert "its topic does not exist" in cli(f"trash restore {name}", 1)
     assert trashed(host) == [(kind, COUNT)]
     cli("topics create news")
@@ -256,3 +257,68 @@ def test_the_cli_deletes_retained_messages_only_on_request(host, tmp_path) -> No
     assert api(host.broker, "GET", f"vhosts/{host.name}")[0] == 200
     cli(f"vhosts delete {host.name} --yes")
     assert trashed(host) == [("vhost", COUNT)]
+
+
+def test_a_queue_waits_for_its_delayed_exchange(host, cli) -> None:
+    host.exchange()
+    host.queue("other")
+    host("POST", "bindings/{vhost}/e/later/q/other", {"routing_key": "other"})
+    host("DELETE", "queues/{vhost}/due")
+    host("DELETE", "exchanges/{vhost}/later")
+    assert "exchange 'later', to which it was bound, is in the trash" in cli("trash restore due", 1)
+    assert "queue 'due', which was bound" in cli("trash restore later", 1)
+    cli("trash restore due")
+    cli("trash restore later")
+    assert len(host("GET", "exchanges/{vhost}/later/bindings/source")) == 2
+    assert (host.held("exchange", "later"), host.trash()) == (COUNT, [])
+
+
+def test_a_restored_virtual_host_grants_nothing_to_a_newer_user(host, cli) -> None:
+    replaced, kept = f"{host.name}-replaced", f"{host.name}-kept"
+    for user in replaced, kept:
+        host("PUT", f"users/{user}", {"password": "secret", "tags": ""})
+        host("PUT", f"permissions/{{vhost}}/{user}", dict.fromkeys(("configure", "write", "read"), ".*"))
+    host.vhost()
+    host("DELETE", "vhosts/{vhost}")
+    host("DELETE", f"users/{replaced}")
+    host("PUT", f"users/{replaced}", {"password": "another", "tags": ""})
+    (item,) = host.trash()
+    (left_out,) = host("POST", f"trash/{item['id']}/restore", {})["left_out"]
+    assert "an earlier user of this name" in left_out["reason"]
+    assert [host.ask("GET", f"permissions/{{vhost}}/{it}").status for it in (replaced, kept)] == [404, 200]
+
+
+def test_a_delivery_stream_stays_whole_until_its_successor_is_deleted(host, cli) -> None:
+    host.delivery_stream()
+    host("DELETE", "delivery-streams/{vhost}/logs")
+    eventually(lambda: trashed(host) == [("delivery_stream", COUNT)])
+    host.delivery_stream()
+    assert "delete the new one, and repeat this restore" in cli("trash restore logs", 1)
+    host("DELETE", "delivery-streams/{vhost}/logs?permanent=true")
+    eventually(lambda: host.held("delivery_stream", "logs") == 0)
+    cli("trash restore logs")
+    assert (host.held("delivery_stream", "logs"), host.trash()) == (COUNT, [])
+
+
+def test_the_same_password_keeps_its_hash(host) -> None:
+    hashes = []
+    for password in "secret", "secret", "another":
+        host("PUT", f"users/{host.name}", {"password": password, "tags": ""})
+        hashes.append(host("GET", f"users/{host.name}")["password_hash"])
+    assert hashes[0] == hashes[1] != hashes[2]
+
+
+def test_a_restored_topic_does_not_subscribe_an_endpoint_twice(host, cli) -> None:
+    def subscribe() -> None:
+        host("PUT", "topics/{vhost}/news", {})
+        cli(f"topics subscribe news sqs {queue_arn(host, 'inbox')}")
+
+    host.queue("inbox")
+    host.subscription()
+    subscribe()
+    host("DELETE", "topics/{vhost}/news")
+    eventually(lambda: trashed(host) == [("topic", COUNT)])
+    subscribe()
+    (item,) = host.trash()
+    assert "its endpoint has a new subscription" in str(host("POST", f"trash/{item['id']}/restore", {}))
+    assert sorted(it["protocol"] for it in host("GET", "topic-subscriptions/{vhost}")) == ["http", "sqs"]

@@ -511,6 +511,11 @@ impl Courier {
         let parking = parking::park(&self.shared, &self.client, &outbox, &entry.0, (kind, &reason));
         // Boxed, so that other attempts do not have room for it.
         match Box::pin(parking).await {
+            Ok(Fate::Unwanted)
+                if matches!(kind, Discard::Unsubscribed) && self.uses_trash().await =>
+            {
+                LeaseEnd::Discard
+            }
             Ok(Fate::Unwanted) => self.discard(kind, reason),
             Ok(Fate::Parked) => {
                 self.report(reason, "parked the message");
@@ -521,6 +526,17 @@ impl Courier {
                 LeaseEnd::VisibleAfter(HELD_MS)
             }
         }
+    }
+
+    /// Whether an operator has deleted the subscription, and the trash keeps its backlog.
+    async fn uses_trash(&self) -> bool {
+        let (vhost, outbox) =
+            (Arc::clone(&self.subscription.key.vhost), self.subscription.outbox());
+        let keeps = self
+            .shared
+            .broker
+            .inspect(move |it| it.dispatcher().keeps_discards_of(&vhost, &outbox));
+        Box::pin(keeps).await.unwrap_or(false)
     }
 
     fn discard(&self, kind: Discard, reason: String) -> LeaseEnd {

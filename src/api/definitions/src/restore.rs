@@ -4,40 +4,44 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_auth::iam::DELETED_SUFFIX;
 use isthmus_auth::{AccessKeys, StoredAccessKey, User};
 use isthmus_broker::{Definition, Settings};
 use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
     Destination, QueueDef, QueueId, SettingKey, SettingKind, Table, TopologyChange,
-    VHOST_QUEUE_TYPE, Value as ModelValue,
+    VHOST_QUEUE_TYPE, Value as ModelValue, users,
 };
 use serde_json::{Value, json};
 
 use crate::objects::user::owner;
 use crate::objects::vhost;
 use crate::plan::{Change, Job, Stage};
-use crate::{Definitions, Error, LeftOut, LeftOutCode, apply, export};
+use crate::{Definitions, Error, LeftOut, LeftOutCode, apply, export, ownership};
 
 impl Definitions {
     /// Creates `deleted` again, as far as it is missing. Returns what cannot be restored: because a
     /// new object has its name, it belongs to something that does not exist, it would delete messages,
-    /// or it is an access key that `access_keys` can no longer decrypt.
+    /// or it is an access key that `access_keys` can no longer decrypt. A user who was created after
+    /// `deleted_ms` gets nothing that belonged to its name.
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
     pub fn restore<'a>(
         &'a self,
         deleted: Vec<Definition>,
+        deleted_ms: u64,
         access_keys: &'a AccessKeys,
     ) -> BoxFuture<'a, Result<Vec<LeftOut>, Error>> {
-        Box::pin(restore(self, deleted, access_keys))
+        Box::pin(restore(self, deleted, deleted_ms, access_keys))
     }
 }
 
 async fn restore(
     target: &Definitions,
     deleted: Vec<Definition>,
+    deleted_ms: u64,
     access_keys: &AccessKeys,
 ) -> Result<Vec<LeftOut>, Error> {
     // Settings must not change between the check and the restore.
@@ -46,6 +50,10 @@ async fn restore(
     let deleted = Vec::from_iter(deleted.into_iter().map(without_logins));
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
     let topics = BTreeSet::from_iter(deleted.iter().filter_map(topic));
+    let is_newer = |name: &str| {
+        settings.get(&users::key(name)).is_some_and(|user| users::created_ms(user) > deleted_ms)
+    };
+    let marked = |name: &str| is_newer(name).then(|| format!("{name}{DELETED_SUFFIX}"));
     let mut left_out = Vec::new();
     let [mut first, mut exchanges, mut queues, mut bindings, mut last] =
         [const { Stage::new() }; 5];
@@ -63,7 +71,9 @@ async fn restore(
             }
             Definition::Setting { key, value } => {
                 let mut why = why_not(&settings, &key, &value, &users)
+                    .or_else(|| owner(&key, &value).is_some_and(is_newer).then_some(OF_ANOTHER))
                     .or_else(|| why_orphaned(&settings, &key, &topics))
+                    .or_else(|| why_duplicate(&settings, &key, &value))
                     .or_else(|| why_unusable(access_keys, &key, &value));
                 if why.is_none() {
                     why = why_harmful(target, &key, &value).await?;
@@ -72,6 +82,7 @@ async fn restore(
                     left_out.push(LeftOut::new(section, &entry, code, reason, action));
                     continue;
                 }
+                let value = ownership::renamed(&key, &value, &marked).unwrap_or(value);
                 let shards =
                     (key.kind == SettingKind::ShardMap).then(|| unstored(&value)).flatten();
                 // These need their super stream.
@@ -161,6 +172,14 @@ fn topic(definition: &Definition) -> Option<SettingKey> {
 /// Why a definition is left out, and what to do about it.
 type WhyNot = (LeftOutCode, &'static str, &'static str);
 
+const DELETE: &str = "delete the new one first";
+
+const OF_ANOTHER: WhyNot = (
+    LeftOutCode::Exists,
+    "it belonged to an earlier user of this name",
+    "grant it again if needed",
+);
+
 /// Why a setting is not set again, if so. `restored` are the users who are brought back as well.
 fn why_not(
     settings: &Settings,
@@ -168,7 +187,6 @@ fn why_not(
     value: &Table,
     restored: &[(SettingKey, Arc<Table>)],
 ) -> Option<WhyNot> {
-    const DELETE: &str = "delete the new one first";
     if key.kind == SettingKind::Parameter {
         let action = "pause the bridges one by one";
         return Some((LeftOutCode::Invalid, "resuming after a restore cannot be undone", action));
@@ -185,7 +203,7 @@ fn why_not(
             Some((LeftOutCode::Exists, "it belonged to another user", DELETE))
         }
         (None, None) => {
-            Some((LeftOutCode::NotFound, "the user does not exist", "create the user first"))
+            Some((LeftOutCode::NotFound, "the user does not exist", "restore the user first"))
         }
         _ => None,
     }
@@ -202,6 +220,19 @@ fn why_orphaned(
     let why =
         (LeftOutCode::NotFound, "its topic does not exist", "restore or create the topic first");
     (settings.get(&topic).is_none() && !restored.contains(&topic)).then_some(why)
+}
+
+/// Refuses a subscription whose endpoint has subscribed again, and would get each message twice.
+fn why_duplicate(settings: &Settings, key: &SettingKey, value: &Table) -> Option<WhyNot> {
+    let (topic, _) = key.name.split_once(':').filter(|_| key.kind == SettingKind::Subscription)?;
+    let prefix = format!("{topic}:");
+    let all = settings.starting_at(SettingKey::of_vhost(key.kind, &key.vhost, &prefix));
+    let is_same = |other: &Table| {
+        ["protocol", "endpoint", "state"].iter().all(|it| other.get(it) == value.get(it))
+    };
+    all.take_while(|(other, _)| other.name.starts_with(&prefix))
+        .any(|(_, other)| is_same(other))
+        .then_some((LeftOutCode::Exists, "its endpoint has a new subscription", DELETE))
 }
 
 /// Why a policy is not restored, if so: its queues may have grown beyond its limits since.

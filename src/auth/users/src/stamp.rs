@@ -1,6 +1,6 @@
 //! Which user and which password a login was made with (ADR 68).
 
-use isthmus_model::{Table, Value, users};
+use isthmus_model::{Table, Value, now_ms, users};
 use sha2::{Digest, Sha256};
 
 use crate::PasswordHash;
@@ -33,7 +33,7 @@ impl Stamp {
     /// # Errors
     /// If the system gives no random numbers.
     pub fn random(hash: &PasswordHash) -> Result<Stamp, getrandom::Error> {
-        Ok(Stamp::new(getrandom::u64()?, hash))
+        Ok(Stamp::new(users::new_id(now_ms(), getrandom::u64()?), hash))
     }
 
     /// The stamp of a deleted user who is restored: it is the same user, but its logins have ended.

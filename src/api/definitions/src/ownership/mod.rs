@@ -161,12 +161,18 @@ impl Snapshot {
         };
         let settings = owners::KINDS.into_iter().flat_map(|kind| self.settings.of_kind(kind));
         settings
-            .filter_map(|(key, table)| {
-                let owned = owners::renamed(key, table, &marked);
-                let written = fields::in_table(owned.as_ref().unwrap_or(table), &[WRITER], &marked);
-                let changed = written.or(owned)?;
-                Some((key.clone(), Arc::new(changed)))
-            })
+            .filter_map(|(key, table)| Some((key.clone(), renamed(key, table, &marked)?)))
             .collect()
     }
+}
+
+/// A setting with its owner and the writer of its secrets renamed; `None` if nothing changes.
+pub(crate) fn renamed(
+    key: &SettingKey,
+    table: &Table,
+    rename: &dyn Fn(&str) -> Option<String>,
+) -> Option<Arc<Table>> {
+    let owned = owners::renamed(key, table, rename);
+    let written = fields::in_table(owned.as_ref().unwrap_or(table), &[WRITER], rename);
+    written.or(owned).map(Arc::new)
 }

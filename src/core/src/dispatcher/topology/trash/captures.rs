@@ -298,6 +298,13 @@ impl Dispatcher {
         Some(now.since(since))
     }
 
+    /// Whether the trash keeps what a service [discards](isthmus_model::LeaseEnd::Discard) from a queue.
+    pub fn keeps_discards_of(&self, vhost: &str, name: &str) -> bool {
+        let queue = self.catalog.topology.queue(vhost, name).ok();
+        let cut = queue.and_then(|entry| self.queues.get(entry.id)?.cut());
+        cut.is_some_and(|cut| cut.item.is_some() && cut.end == ALL_SEQUENCES)
+    }
+
     /// Whether a service has unbound a queue for a deletion, and still retries some of its messages.
     fn is_being_drained(&self, id: QueueId) -> bool {
         let Some(queue) = self.queues.get(id) else { return false };

@@ -359,7 +359,7 @@ async fn undo(
     caller.must_be(Tag::Administrator)?;
     // Whether it can be undone depends on what has happened since.
     api.audit_log.catch_up(api.broker()?.changes());
-    let deleted = {
+    let (deleted, deleted_ms) = {
         let mut last = api.audit_log.last.lock();
         let is_listed = last.history.entries().any(|entry| entry.id == id);
         let Some(entry) = last.entries.iter_mut().find(|entry| entry.stamp.id == id) else {
@@ -374,11 +374,11 @@ async fn undo(
             return Err(ApiError::Invalid(format!("this cannot be undone: {why}")));
         }
         entry.final_because = Some("it was already undone");
-        std::mem::take(&mut entry.deleted)
+        (std::mem::take(&mut entry.deleted), isthmus_model::unix_ms(entry.at))
     };
     let (working, kept) = (Arc::clone(&api), deleted.clone());
     let restoring = request::spawn(async move {
-        Ok(working.definitions()?.restore(deleted, &working.access_keys).await?)
+        Ok(working.definitions()?.restore(deleted, deleted_ms, &working.access_keys).await?)
     });
     let restored = restoring.await.unwrap_or(Err(ApiError::Unavailable));
     let left_out = restored.inspect_err(|_| {

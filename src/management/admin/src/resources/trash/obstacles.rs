@@ -18,6 +18,8 @@ use crate::api::{Api, ApiError};
 pub(super) enum Obstacle {
     /// Something must be created first. The item keeps its definitions for another attempt.
     Missing(String),
+    /// A new object must be deleted first. The item keeps its definitions too.
+    InUse(String),
     /// Their owner's name belongs to a new object, so they can only go to another queue or stream.
     Replaced(String),
 }
@@ -26,6 +28,29 @@ pub(super) enum Obstacle {
 pub(super) type Obstacles = HashMap<Arc<str>, Obstacle>;
 
 impl Api {
+    /// Refuses to restore a queue before an exchange that it was bound to. Its binding would be lost,
+    /// and the exchange's messages with it.
+    pub(super) async fn check_exchanges_of(&self, queue: &Item) -> Result<(), ApiError> {
+        let (vhost, topology) = (&queue.stored.vhost, self.view().await?.topology);
+        let definitions = queue.definitions()?;
+        let is_bound = |name: &str| {
+            definitions
+                .iter()
+                .any(|it| matches!(it, Definition::Binding { def, .. } if *def.source == *name))
+        };
+        let (items, _) = self.trash_items().await?;
+        let exchanges =
+            items.iter().filter(|it| it.kind == TrashKind::Exchange && it.stored.vhost == *vhost);
+        let mut names = exchanges.filter(|it| it.messages() > 0).map(|it| &*it.stored.queue);
+        match names.find(|name| topology.exchange(vhost, name).is_err() && is_bound(name)) {
+            None => Ok(()),
+            Some(name) => Err(ApiError::Precondition(format!(
+                "exchange '{name}', to which it was bound, is in the trash; restore that first, or \
+                 restore to another queue"
+            ))),
+        }
+    }
+
     /// Call it once the definitions that the messages need are restored.
     pub(super) async fn obstacles(&self, item: &Item) -> Result<Obstacles, ApiError> {
         let (vhost, record) = (Arc::clone(&item.stored.vhost), Arc::clone(&item.stored.record));

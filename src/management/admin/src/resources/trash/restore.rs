@@ -47,6 +47,9 @@ impl Outcome {
                 why,
                 "restore or create what is missing, and repeat this restore",
             ),
+            Obstacle::InUse(why) => {
+                (LeftOutCode::Exists, why, "delete the new one, and repeat this restore")
+            }
             Obstacle::Replaced(why) => {
                 (LeftOutCode::Exists, why, "restore them from `isthmus trash list` with --to")
             }
@@ -141,6 +144,9 @@ async fn restore_queue(
         );
     }
     let client = authorize(api, caller, item, uses).await?;
+    if declares {
+        api.check_exchanges_of(item).await?;
+    }
     let mut outcome = Outcome::default();
     if *is_stream && to.is_none() && item.operation == TrashOperation::Limit {
         let why =
@@ -164,7 +170,7 @@ async fn restore_queue(
             })?;
     }
     if declares {
-        outcome.left_out = api.restore_definitions(item.definitions()?).await?;
+        outcome.left_out = api.restore_definitions(item, item.definitions()?).await?;
         outcome.left_out.extend(item.omitted_bindings());
     }
     if *is_stream {
@@ -308,7 +314,7 @@ async fn restore_group(api: &Arc<Api>, caller: &Caller, item: &Item) -> Result<O
         .into_iter()
         .partition(|it| is_needed_first(item.kind, it));
     let mut outcome =
-        Outcome { left_out: api.restore_definitions(first).await?, ..Outcome::default() };
+        Outcome { left_out: api.restore_definitions(item, first).await?, ..Outcome::default() };
     outcome.left_out.extend(item.omitted_definitions());
     if let Some(topics) = api.topics.get() {
         topics.catch_up().await.map_err(|_| ApiError::Unavailable)?;
@@ -338,9 +344,14 @@ async fn restore_group(api: &Arc<Api>, caller: &Caller, item: &Item) -> Result<O
     last.retain(|it| !matches!(it, Definition::Queue { def, .. } if restored.contains(&def.name)));
     // Sessions hold queues, and must exist before their clients may connect.
     let (queues, last) = last.into_iter().partition(|it| matches!(it, Definition::Queue { .. }));
-    outcome.left_out.extend(api.restore_definitions(queues).await?);
+    outcome.left_out.extend(api.restore_definitions(item, queues).await?);
     api.manage_trash(TrashOp::RestoreSessions(*id)).await?;
-    outcome.left_out.extend(api.restore_definitions(last).await?);
+    outcome.left_out.extend(api.restore_definitions(item, last).await?);
+    // Its records can only be delivered from its own streams, so it must stay whole.
+    if item.kind == TrashKind::DeliveryStream && !rest.is_empty() {
+        rest.into_iter().for_each(|(part, why)| outcome.leave(part, &Obstacle::InUse(why)));
+        return Ok(outcome);
+    }
     let mut queues = Vec::new();
     for (part, why) in rest {
         if part.is_stream {
@@ -405,8 +416,13 @@ impl Api {
         Ok(())
     }
 
-    async fn restore_definitions(&self, all: Vec<Definition>) -> Result<Vec<LeftOut>, ApiError> {
-        Ok(self.definitions()?.restore(all, &self.access_keys).await?)
+    async fn restore_definitions(
+        &self,
+        item: &Item,
+        all: Vec<Definition>,
+    ) -> Result<Vec<LeftOut>, ApiError> {
+        let deleted_ms = trash_record::number(&item.stored.record, trash_record::TIME);
+        Ok(self.definitions()?.restore(all, deleted_ms, &self.access_keys).await?)
     }
 
     /// Returns the number of messages.
