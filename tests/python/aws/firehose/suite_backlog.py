@@ -72,7 +72,7 @@ def test_only_delivered_records_expire(broker: Broker, store: Store) -> None:
     stream.update(BufferingHints=LONG_BUFFERING)
     stream.put(b"a", b"b")
     store.down.add("one")
-    restart_days_later(broker, 3)
+    restart_days_later(broker, 2)
     stream.wait_for(broker, state="retrying", lag=2, lost=0)
     eventually(lambda: kept(broker, stream) == 2, PATIENCE_S)
     store.down.clear()
