@@ -48,7 +48,10 @@ fn login(uri: &str) -> (usize, Option<Range<usize>>) {
     let server = before_query.split('/').next().unwrap_or_default();
     let has_valid_port = server.ends_with(']')
         || server.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
-    match before_query.rfind('@').or_else(|| rest.rfind('@').filter(|_| !has_valid_port)) {
+    // The name of an option has no `@`, so `user:12?ab@host` is a login too.
+    let has_options = !rest.split('=').next().unwrap_or_default().contains('@');
+    let in_query = || rest.rfind('@').filter(|_| !has_valid_port || !has_options);
+    match before_query.rfind('@').or_else(in_query) {
         Some(at) => (start + at + 1, rest[..at].find(':').map(|it| start + it + 1..start + at)),
         None => (start, None),
     }
@@ -207,6 +210,7 @@ mod tests {
             ("amqp://u:a:b@c@[::1]", "amqp://u:********@[::1]"),
             ("amqp://u:a/b@host", "amqp://u:********@host"),
             ("amqp://u:a?b@host", "amqp://u:********@host"),
+            ("amqp://u:12?b@host", "amqp://u:********@host"),
             ("u:p@host", "u:********@host"),
             ("amqps://host:1?password=a@b&x=y", "amqps://host:1?password=********&x=y"),
             ("amqp://u:${secret.a}@host", "amqp://u:${secret.a}@host"),
