@@ -66,7 +66,7 @@ async function compare(user, tags, permissions) {
 test('buttons agree with the API', async () => {
   await createObjects()
   assert.equal(await compare('reader', 'monitoring', { read: '.*' }), 1)
-  assert.equal(await compare('writer', 'policymaker', { configure: '^new$', write: '.*' }), 7)
+  assert.equal(await compare('writer', 'policymaker', { configure: '^new$', write: '.*' }), 6)
 })
 
 test('the sidebar fits a height of 900 px', async () => {

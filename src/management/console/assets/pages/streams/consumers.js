@@ -85,5 +85,5 @@ function deleteOffset(context, { name }) {
 
 /** Readers must not make a delivery stream skip records. @param {import('./model.js').Context} stream @param {string} offset its name */
 function needsToChange(stream, offset) {
-  return [need('read_queue', stream), offset.startsWith('firehose:') && need('configure_queue', stream)]
+  return [need('read_queue', stream), /^(firehose|query):/.test(offset) && need('configure_queue', stream)]
 }

@@ -40,6 +40,7 @@ export function stream({ names: [vhost, name, tab] }) {
       button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete stream',
         needs: [need('configure_queue', shared)] }),
       button('Edit retention', () => editRetention(shared), { icon: 'edit', tag: 'policymaker', needs: () => [need('manage_vhost', { vhost }),
+        need('read_queue', shared),
         latest().internal !== null && 'The broker manages the retention of this stream.',
         latest().super_stream !== null && `Edit the data stream ${latest().super_stream}, or create a policy for all its partitions.`] }),
       button('Publish message', () => publishToStream(latest(), published), { kind: 'primary', icon: 'send',
