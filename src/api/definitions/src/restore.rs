@@ -51,7 +51,12 @@ async fn restore(
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
     let topics = BTreeSet::from_iter(deleted.iter().filter_map(topic));
     let is_newer = |name: &str| {
-        settings.get(&users::key(name)).is_some_and(|user| users::created_ms(user) > deleted_ms)
+        let key = users::key(name);
+        settings.get(&key).is_some_and(|user| {
+            // With the same password's hash, it is the same user.
+            let is_back = |(own, old): &(_, Arc<Table>)| *own == key && is_same(&key, user, old);
+            users::created_ms(user) > deleted_ms && !users.iter().any(is_back)
+        })
     };
     let marked = |name: &str| is_newer(name).then(|| format!("{name}{DELETED_SUFFIX}"));
     let mut left_out = Vec::new();
