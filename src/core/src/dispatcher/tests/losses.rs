@@ -93,7 +93,7 @@ fn a_new_virtual_host_does_not_inherit_losses() {
         |vhost, name| Loss { subject: Subject::new(SubjectKind::Bridge, vhost, name), ..gap(2) };
     declare(&mut rig);
     rig.dispatcher.record_loss(loss("shop", "b"));
-    rig.advance_ms(100);
+    rig.dispatcher.flush_losses();
     assert_eq!(declare(&mut rig), [loss("shop", "b")], "it exists");
     rig.delete_vhost("app", "shop");
     rig.run();

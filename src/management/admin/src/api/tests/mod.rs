@@ -536,7 +536,7 @@ async fn who_sees_every_vhost_sets_policies_only_where_he_may_enter() {
         headers.insert(header::AUTHORIZATION, login.parse().unwrap());
         world.ask_as(method, path, headers, body.to_string().into_bytes()).await.status
     };
-    let policy = json!({ "pattern": "x", "definition": { "expires": 5000 } });
+    let policy = json!({ "pattern": "x", "definition": { "stream-filter-size-bytes": 16 } });
     assert_eq!(world.put("policies/%2F/other", &policy).await, 201);
     assert_eq!(ask(Method::GET, "policies/%2F/other", &Value::Null).await, 200);
     assert_eq!(ask(Method::DELETE, "policies/%2F/other", &Value::Null).await, 403);
