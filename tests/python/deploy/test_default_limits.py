@@ -23,7 +23,7 @@ class Confined(Broker):
     def __init__(self, directory, volume_mib, config):
         if not can_mount(directory):
             pytest.skip("needs a mount namespace")
-        super().__init__(directory, DEFAULT_SEGMENTS | {"log.format": "text", "auth.guest": True})
+        super().__init__(directory, DEFAULT_SEGMENTS | {"log.format": "text", "auth.guest": "true"})
         self.volume_mib, self.config = volume_mib, config
 
     def command(self):
