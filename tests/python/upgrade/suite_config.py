@@ -28,6 +28,7 @@ NEW_DEFAULTS = {
     "aws.sns.sign_for_queues",
     "mqtt.queue_bytes_max",
     "mqtt.queue_messages_max",
+    "trash.retention",
 }
 
 
