@@ -19,7 +19,11 @@ pytestmark = pytest.mark.soak_only
 ROUTES = "docs/reference/api-routes.md"
 # The changelog lists these.
 REMOVED = ("/behaviours",)
-REMOVED_FIELDS = re.compile(r"\.parts\.behaviours|\.database\.(mapping|time_zone|replaced_identity)")
+REMOVED_FIELDS = re.compile(
+    r"\.parts\.behaviours|\.database\.(mapping|time_zone|replaced_identity)"
+    # Only a query's rejected records had a size limit in the archive.
+    r"|^\.\[]\.max_bytes: number"
+)
 # The objects of the archive that a route's `{name}` stands for, by the route's first word.
 NAMES = {
     "bridges": "bridges-log",

@@ -59,6 +59,8 @@ def commands(program, *words):
 
 def test_commands_and_options_remain():
     old = commands(release_binary())
+    # The changelog lists this too.
+    del old["users create"]["options"]["--yes"]
     new = {name: command(binary(), *name.split())[0] for name in old}
     assert "--data-dir" in old["serve"]["options"] and "storage verify" in old
     print(f"{len(old)} commands, {sum(len(each['options']) for each in old.values())} options")
