@@ -95,7 +95,8 @@ def read_routes(site):
         "name": ["link", "aws", "move.in", "in"],
     }
     for path, methods in site.api("GET", "openapi.json")["paths"].items():
-        if "get" in methods:
+        # A trace shows only messages, and would run for a minute.
+        if "get" in methods and not path.startswith("/trace"):
             choices = [names.get(name, ["1"]) for name in re.findall(r"{([^}]+)}", path)]
             for chosen in itertools.product(*choices):
                 yield "/api" + re.sub(r"{[^}]+}", "{}", path).format(*chosen)
