@@ -103,7 +103,8 @@ test('the stream settings of a bridge keep its other arguments', async () => {
   await dialog.getByText('"src-consumer-args":{"x-priority":1,"x-stream-offset":7,"x-stream-filter":["eu","us"]}').waitFor()
   await dialog.getByText('"dest-queue-args":{"x-queue-type":"stream"}').waitFor()
   await press('Save')
-  await page.getByText('Bridge saved.').waitFor()
+  // The previous test's message may still be shown.
+  await dialog.waitFor({ state: 'hidden' })
   await s.api('DELETE', parameter)
 })
 
