@@ -5,9 +5,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeSource};
 use isthmus_api::bridges::{BridgeReading, BridgeStatus, BridgeTestResult};
-use isthmus_api::migrations::following::{
-    FinishMigrationResult, MigrationPreview, MigrationStatus, StartMigration,
-};
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
 use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
 use isthmus_api::rehearsals::{Rehearsal, StartRehearsal};
@@ -87,10 +84,6 @@ impl isthmus_admin::Bridges for Managed {
         self.0.summaries()
     }
 
-    fn drift(&self) -> Vec<isthmus_api::drift::Drift> {
-        self.0.drift()
-    }
-
     fn act<'a>(
         &'a self,
         user: &'a dyn User,
@@ -123,37 +116,6 @@ impl isthmus_admin::Bridges for Managed {
 
     fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>> {
         self.0.switch_off()
-    }
-
-    fn migration(&self) -> Option<MigrationStatus> {
-        self.0.migration()
-    }
-
-    fn preview_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        request: StartMigration,
-    ) -> BoxFuture<'a, Result<MigrationPreview, CommandError>> {
-        self.0.preview_migration(user, operator, request)
-    }
-
-    fn start_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        request: StartMigration,
-    ) -> BoxFuture<'a, Result<MigrationStatus, CommandError>> {
-        self.0.start_migration(user, operator, request)
-    }
-
-    fn finish_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        is_forced: bool,
-    ) -> BoxFuture<'a, Result<FinishMigrationResult, CommandError>> {
-        self.0.finish_migration(user, operator, is_forced)
     }
 
     fn start_rehearsal<'a>(

@@ -36,6 +36,7 @@ mod logging;
 mod login_queue;
 mod man_pages;
 mod memory;
+mod migration;
 mod mobile;
 mod net;
 mod plan_check;

@@ -177,6 +177,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
+    (
+        "isthmus-coordinator",
+        &["isthmus-api", "isthmus-backoff", "isthmus-bridge", "isthmus-broker", "isthmus-model", "isthmus-relay"],
+    ),
     // The demo is a client of the protocols.
     (
         "isthmus-cli",

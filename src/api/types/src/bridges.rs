@@ -97,9 +97,6 @@ pub struct BridgeStatus {
     /// Why it is not running.
     pub reason: Option<String>,
     pub last_error: Option<BridgeError>,
-    /// Whether a migration pauses and resumes it as consumers change brokers.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub follows_consumers: bool,
     /// Only while a Lambda function keeps failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function_failure: Option<FunctionFailure>,

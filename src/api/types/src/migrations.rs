@@ -1,6 +1,6 @@
 //! Moves: the bridges with which `isthmus migrate` empties an old broker.
 
-pub mod following;
+pub mod cutover;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,9 @@ pub struct StartMoves {
     /// Set by the route that changes nothing.
     #[serde(skip)]
     pub preview: bool,
+    /// Set by a cutover.
+    #[serde(skip)]
+    pub is_cutover: bool,
     /// Durable subscriptions, if there is no management API.
     pub subscriptions: Vec<OldSubscription>,
     /// The user that durable subscribers log in as.

@@ -39,6 +39,7 @@ pub use mirror::{BridgeEnd, BridgeSource};
 pub use prometheus::{PrometheusOptions, prometheus_router};
 pub use resources::audit_log::{AUDIT_LOG_TARGETS, AuditRetention};
 pub use resources::backups::BackupS3;
+pub use resources::bridges::cutover::Migration;
 pub use resources::bridges::{BridgeAction, Bridges};
 pub use resources::cluster::nodes::OtherNodes;
 pub use resources::cluster::report_findings::open_files_needed;

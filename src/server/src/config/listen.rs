@@ -243,6 +243,12 @@ pub(crate) struct ListenAddr {
 }
 
 impl ListenAddr {
+    /// Whether only this machine can reach it.
+    pub(crate) fn is_loopback(&self) -> bool {
+        let ip = self.host.parse::<IpAddr>();
+        ip.map_or(self.host == "localhost", |ip| ip.to_canonical().is_loopback())
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         if let Ok(port) = text.parse::<u16>() {
             return Err(only_a_port(port));

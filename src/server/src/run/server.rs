@@ -9,6 +9,7 @@ use isthmus_admin::{AuditRetention, Status, TrashLimits};
 use isthmus_bridge::Bridges;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{HandOverError, ServiceRunner};
+use isthmus_coordinator::Coordinator;
 use isthmus_federation::Federation;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -61,6 +62,7 @@ pub(crate) struct Server {
     /// Tasks that run while this node leads.
     leader_services: ServiceRunner,
     bridges: Arc<Bridges>,
+    coordinator: Arc<Coordinator>,
     federation: Arc<Federation>,
     pub(super) management: Management,
     /// `None` if messages are not traced.
@@ -119,6 +121,7 @@ impl Server {
         }
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         bridges.set_endpoint(broker.aws().clone());
+        let coordinator = crate::migration::prepare(&config, &broker, &bridges, &management.api);
         let federation =
             crate::federation::prepare(&config, broker.inner(), &users, &management.api);
         let mut leader_services =
@@ -183,6 +186,7 @@ impl Server {
             background,
             leader_services,
             bridges,
+            coordinator,
             federation,
             management,
             traces,
@@ -259,6 +263,7 @@ impl Server {
             self.management.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
             let leads = self.broker.inner().leads();
             Arc::clone(&self.bridges).start(&mut self.leader_services, leads.clone());
+        Arc::clone(&self.coordinator).run(&mut self.leader_services, leads.clone());
             crate::queries::start(&self.config, parts, &mut self.leader_services, leads.clone());
             Arc::clone(&self.federation).start(&mut self.leader_services, leads);
             return Ok(Clients::alone());
@@ -269,6 +274,7 @@ impl Server {
         let local = local_credential::verified(&definitions::with_route(router, api));
         let serve = serve_for_peers(&self.broker, &self.connections, router, local);
         Arc::clone(&self.bridges).start(&mut self.leader_services, served.clone());
+        Arc::clone(&self.coordinator).run(&mut self.leader_services, served.clone());
         Arc::clone(&self.federation).start(&mut self.leader_services, served.clone());
         crate::queries::start(&self.config, parts, &mut self.leader_services, served.clone());
         peers.set_serve(served.clone(), serve);

@@ -39,6 +39,8 @@ pub(crate) struct Context {
     pub(crate) mark: String,
     /// Whether the ends are only tried: then they declare nothing and subscribe to nothing.
     pub(crate) is_test: bool,
+    /// Whether the consumers that are about to connect here all use AMQP 0-9-1.
+    pub(crate) expects_amqp091: bool,
     owner: Arc<dyn User>,
     pub(crate) trust: Trust,
 }
@@ -84,6 +86,7 @@ impl Context {
             vhost_mark,
             mark,
             is_test: false,
+            expects_amqp091: false,
             owner,
             trust,
         })

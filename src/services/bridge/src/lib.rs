@@ -61,5 +61,6 @@ pub use manage::Action;
 pub use message::{Id, Message, Receipt};
 pub use meter::State;
 pub use migration::import::{FindOwner, MqttRules};
+pub use migration::old_broker;
 pub use outline::End;
 pub use supervisor::{Bridges, Users};

@@ -115,12 +115,7 @@ impl Bridges {
         action: Action,
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         let key = Key::new(vhost, name);
-        Box::pin(async move {
-            let sets_mode =
-                matches!(action, Action::Pause | Action::Resume | Action::Drain | Action::Delete);
-            let change = self.change(user, operator, &key, action);
-            if sets_mode { self.overriding(operator, &key, change).await } else { change.await }
-        })
+        Box::pin(async move { self.change(user, operator, &key, action).await })
     }
 
     /// As [`Bridges::act`], for the actions on a move.
@@ -208,14 +203,13 @@ impl Bridges {
         Ok(plan)
     }
 
-    /// Encrypts the secrets of bridges and migrations with the newest key of the ring.
+    /// Encrypts the secrets of bridges and moves with the newest key of the ring.
     ///
     /// # Errors
     /// If this node no longer leads.
     #[inline(never)]
     pub fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
         Box::pin(async move {
-            self.renew_migration_secrets().await?;
             let _changing = self.shared.changing.lock().await;
             self.renew_finished_secrets().await?;
             let broker = &self.shared.broker;

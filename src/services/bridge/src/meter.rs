@@ -82,8 +82,6 @@ pub(crate) struct Stats {
     pub(crate) is_reconciling: bool,
     /// Whether both ends had answered everything when the bridge last stopped.
     pub(crate) has_stopped_cleanly: bool,
-    /// Whether the follower pauses and resumes it.
-    pub(crate) is_followed: bool,
     /// Whether its own queue or subscription outlives it, because a move was finished by force.
     pub(crate) keeps_backlog: bool,
     /// Whether a rollback has left its queue to an application.

@@ -88,10 +88,20 @@ impl User for Itself {
 
 /// A connector for the broker at `uri`, with the options in its query.
 pub(crate) fn connector(network: &Network, trust: Trust, uri: &Uri) -> Result<Connector, Failure> {
-    let [ca_file, chain, key] =
-        ["cacertfile", "certfile", "keyfile"].map(|name| uri.option(name).map(Path::new));
+    let [chain, key] = ["certfile", "keyfile"].map(|name| uri.option(name).map(Path::new));
+    connector_as(network, trust, uri, chain.map(|chain| (chain, key.unwrap_or(chain))))
+}
+
+/// The same with the certificate and the key of `identity`, instead of those of the URI.
+pub(crate) fn connector_as(
+    network: &Network,
+    trust: Trust,
+    uri: &Uri,
+    identity: Option<(&Path, &Path)>,
+) -> Result<Connector, Failure> {
+    let ca_file = uri.option("cacertfile").map(Path::new);
     let tls = if ca_file.is_some() { Tls::new(ca_file, None)? } else { network.tls() };
-    let tls = tls.with_identity_files(chain.map(|chain| (chain, key.unwrap_or(chain))))?;
+    let tls = tls.with_identity_files(identity)?;
     let connector = match uri.option("proxy") {
         Some("true") => network.connector().with_tls(tls),
         None | Some("false") => Connector::new(tls),

@@ -197,7 +197,6 @@ impl Bridges {
             state: state(stats),
             reason: reason.map(str::to_owned),
             last_error,
-            follows_consumers: stats.is_followed,
             function_failure: stats.function_failure.clone(),
             since: meter.since_ms,
             backlog: stats.backlog,

@@ -18,7 +18,6 @@ use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
 use crate::migration::compare::Comparisons;
-use crate::migration::follow::{Follower, Following};
 use crate::migration::rehearsal::Rehearsals;
 use crate::migration::survey::Surveys;
 use crate::remote::Trust;
@@ -129,7 +128,6 @@ impl LeaderService for Supervisor {
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
     pub(crate) rehearsals: Rehearsals,
-    pub(crate) following: Following,
     /// Whether this node serves clients; set by [`Bridges::start`].
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
@@ -164,7 +162,6 @@ impl Bridges {
         Bridges {
             shared: Arc::new(shared),
             rehearsals: Rehearsals::default(),
-            following: Following::default(),
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
             replaced: Mutex::default(),
@@ -180,8 +177,7 @@ impl Bridges {
     /// declare a queue that the first definitions declare with other arguments.
     pub fn start(self: Arc<Self>, runner: &mut ServiceRunner, serves: watch::Receiver<bool>) {
         self.serves.get_or_init(|| serves.clone());
-        runner.start_when(serves.clone(), Supervisor(Arc::clone(&self)));
-        runner.start_when(serves, Follower(self));
+        runner.start_when(serves, Supervisor(self));
     }
 
     /// Stops all bridges for good, after they have settled what is under way.

@@ -57,6 +57,7 @@ pub use self::openapi::openapi;
 use crate::mirror::Mirror;
 use crate::resources::audit_log::AuditLog;
 use crate::resources::bridges::Bridges;
+use crate::resources::bridges::cutover::Migration;
 use crate::resources::cluster::nodes::OtherNodes;
 use crate::resources::diagnostics::log_level::LogFilter;
 use crate::resources::encryption::findings::EncryptionRequests;
@@ -84,6 +85,7 @@ impl Deref for Api {
 pub struct Shared {
     pub(crate) broker: OnceLock<Broker>,
     pub(crate) bridges: OnceLock<Arc<dyn Bridges>>,
+    pub(crate) migration: OnceLock<Arc<dyn Migration>>,
     pub(crate) queries: OnceLock<isthmus_queries::Queries>,
     pub(crate) federation: OnceLock<Arc<dyn Federation>>,
     pub(crate) buffers: Arc<Mutex<federation::buffers::Index>>,
@@ -158,6 +160,7 @@ impl Api {
         Api(Box::new(Shared {
             broker: OnceLock::new(),
             bridges: OnceLock::new(),
+            migration: OnceLock::new(),
             queries: OnceLock::new(),
             federation: OnceLock::new(),
             buffers: Arc::default(),

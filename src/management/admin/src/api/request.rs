@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use isthmus_api::migrations::following::SENDER_HEADER;
+use isthmus_api::migrations::cutover::SENDER_HEADER;
 use isthmus_broker::{Author, Client, Peer};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;

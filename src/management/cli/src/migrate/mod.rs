@@ -2,9 +2,9 @@
 
 mod apply;
 mod aws;
+mod cutover;
 mod existing;
 mod folder;
-mod following;
 mod import;
 mod moves;
 mod plan;
@@ -45,11 +45,13 @@ enum MigrateCommand {
     /// Compare copies of the old broker's live traffic with what this broker would do; exits with 1
     /// for a no-go, and with 2 if a queue was not observed
     Rehearse(rehearse::RehearseArgs),
-    /// Connect to RabbitMQ or ActiveMQ and forward each queue to the broker that has its consumers, so
-    /// that applications can move in any order
-    Start(following::StartArgs),
-    /// Forward what is published here to the old broker until each queue is moved, so that
-    /// applications can move in any order
+    /// Relay clients to RabbitMQ or ActiveMQ, so that applications can change their connection strings
+    /// in any order
+    Start(cutover::StartArgs),
+    /// Disconnect the relayed clients, move the backlogs, and serve the clients here; exits with 1 if
+    /// there is an obstacle
+    Cutover(cutover::CutoverArgs),
+    /// Forward what is published here to the old broker until each queue is moved by hand
     #[command(mut_arg("from", |from| from.required_unless_present("to").help("The old broker, as for `move`")))]
     #[command(mut_arg("force", |force| force.hide(true)))]
     Prepare(moves::MoveArgs),
@@ -58,13 +60,13 @@ enum MigrateCommand {
     /// Import persistent sessions and retained messages from mosquitto.db; exits with 2 if something
     /// was not imported
     Import(import::ImportArgs),
-    /// Show what is left of each move, its counts and checksums, and the old broker's clients
+    /// Show whether a cutover would work, or what is left of each move, with its counts and checksums
     Status(status::StatusArgs),
-    /// Move queues back to the old broker, and keep forwarding what arrives here
+    /// Reverse a cutover (--all), or move queues back to the old broker and keep forwarding what arrives
+    /// here
     Rollback(moves::RollbackArgs),
-    /// Let queues follow their consumers again, after `move` or `rollback`
-    Follow(moves::Chosen),
-    /// Stop forwarding, once nothing is left; without names, once the old broker can be switched off
+    /// End the migration once the old broker can be switched off, after a cutover if that is missing;
+    /// with names, end those moves
     Finish(moves::FinishArgs),
 }
 
@@ -75,8 +77,8 @@ pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError
         MigrateCommand::PlanAws(args) => plan_aws::run(&Broker::new(target, host)?, args),
         MigrateCommand::Apply(args) => apply::run(args, target, host),
         MigrateCommand::Rehearse(args) => rehearse::run(&Broker::new(target, host)?, args),
-        MigrateCommand::Start(args) => following::start(&Broker::new(target, host)?, args),
-        MigrateCommand::Follow(args) => moves::follow(&Broker::new(target, host)?, args),
+        MigrateCommand::Start(args) => cutover::start(&Broker::new(target, host)?, args),
+        MigrateCommand::Cutover(args) => cutover::cut_over(&Broker::new(target, host)?, args),
         MigrateCommand::Prepare(args) => moves::prepare(&Broker::new(target, host)?, args),
         MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),
         MigrateCommand::Import(args) => import::run(&Broker::new(target, host)?, args),

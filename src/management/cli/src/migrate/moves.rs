@@ -1,10 +1,10 @@
-//! `isthmus migrate move`, `rollback`, `follow` and `finish`.
+//! `isthmus migrate move`, `rollback` and `finish`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use isthmus_api::migrations::following::MigrationState;
+use isthmus_api::migrations::cutover::MigrationState;
 use isthmus_api::migrations::{
     MoveActionOptions, MoveDirection, MoveKind, MoveStatus, OldSubscription, StartMoveResult,
     StartMoves, TO_SQS,
@@ -12,7 +12,7 @@ use isthmus_api::migrations::{
 use serde_json::{Value, json};
 
 use super::running::source_password;
-use super::{following, progress, status, switch_off, to_sqs};
+use super::{cutover, progress, status, switch_off, to_sqs};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
@@ -91,7 +91,10 @@ pub(super) struct MoveArgs {
 pub(super) struct RollbackArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// Also while the move is failing or paused; duplicates may then lack their marker
+    #[command(flatten)]
+    terms: cutover::Terms,
+    /// Also while the move is failing or paused; duplicates may then lack their marker. For a
+    /// migration, as for `cutover`
     #[arg(long)]
     force: bool,
     /// Return at once, instead of waiting for the backlog
@@ -155,6 +158,7 @@ impl MoveArgs {
             all: self.chosen.all,
             prepare: false,
             preview: false,
+            is_cutover: false,
             subscriptions: subscriptions.collect(),
             owner: self.owner.clone(),
             stream_port: self.stream_port,
@@ -317,15 +321,19 @@ pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError>
 }
 
 pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), ManageError> {
-    args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)
-}
-
-pub(super) fn follow(broker: &Broker, chosen: &Chosen) -> Result<(), ManageError> {
-    let results = chosen.act(broker, "follow", false)?;
-    for (name, _) in results.iter().filter(|it| it.1.is_none() && !broker.json) {
-        say(&format!("{}: follows its consumers", cell(name)));
+    let latest = if args.chosen.all { cutover::latest(broker)? } else { None };
+    if latest.is_some_and(|it| it.state != MigrationState::Finished) {
+        if args.chosen.vhost.is_some() || args.detach {
+            let text = "a migration is rolled back as a whole, so omit --vhost and --detach";
+            return Err(ManageError::Usage(text.to_owned()));
+        }
+        return cutover::roll_back(broker, &args.terms, args.force);
     }
-    report(&results)
+    if args.terms.is_given() {
+        let text = "--max-pause, --later, --accept-loss and --dry-run need --all and a running migration";
+        return Err(ManageError::Usage(text.to_owned()));
+    }
+    args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)
 }
 
 /// What may still send to the source of a finished move.
@@ -344,10 +352,10 @@ fn unchecked(one: &MoveStatus, args: &FinishArgs) -> &'static str {
 pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageError> {
     if args.chosen.names.is_empty()
         && args.chosen.vhost.is_none()
-        && following::latest(broker)?
+        && cutover::latest(broker)?
             .is_some_and(|it| it.state != MigrationState::Finished || !args.chosen.all)
     {
-        return following::finish(broker, args.force);
+        return cutover::finish(broker, args.force);
     }
     if args.chosen.names.is_empty() && !args.chosen.all {
         let text = match args.chosen.vhost {

@@ -6,7 +6,7 @@ use clap::Args;
 use isthmus_api::migrations::{MoveKind, MoveState, MoveStatus, MoveTotals, OldClient};
 use serde_json::json;
 
-use super::following;
+use super::cutover;
 use crate::api_client::Reply;
 use crate::objects::list_path;
 use crate::table::{cell, printable, table};
@@ -26,7 +26,7 @@ pub(super) struct StatusArgs {
     /// Show only the migration that `start` has begun
     #[arg(long, conflicts_with_all = ["names", "vhost", "switch_off"])]
     migration: bool,
-    /// Show the moves of a running migration, with their counts and checksums
+    /// Show only the manual moves, with their counts and checksums
     #[arg(long, conflicts_with_all = ["migration", "switch_off"])]
     moves: bool,
 }
@@ -51,25 +51,17 @@ pub(super) fn run(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError>
         return super::switch_off::run(broker, args.vhost.as_deref());
     }
     let is_plain = !args.moves && args.names.is_empty() && args.vhost.is_none() && !broker.json;
-    let migration = if args.migration || is_plain { following::latest(broker)? } else { None };
+    let migration = if args.migration || is_plain { cutover::latest(broker)? } else { None };
     if args.migration {
         let missing = || ManageError::Usage("no migration has been started".to_owned());
-        following::print(broker, &migration.ok_or_else(missing)?);
+        cutover::print(broker, &migration.ok_or_else(missing)?);
         return Ok(());
     }
     let mut moves = list(broker, &list_path("/api/migrations", args.vhost.as_deref()))?;
     if let Some(migration) = migration {
-        following::print(broker, &migration);
-        let shown: HashSet<_> = migration.queues.iter().map(|it| (&it.vhost, &it.name)).collect();
-        let (own, others): (Vec<_>, _) =
-            moves.into_iter().partition(|one| shown.contains(&(&one.vhost, &one.name)));
-        for one in &own {
-            dead_letters(one).for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
-        }
-        print_shared(&own);
-        moves = others;
+        cutover::print(broker, &migration);
+        cutover::print_next_step(broker, &migration)?;
         if moves.is_empty() {
-            say("`isthmus migrate status --switch-off` checks the whole old broker.");
             return Ok(());
         }
     }

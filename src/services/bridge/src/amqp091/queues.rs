@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use isthmus_amqp091::ReplyCode;
+use isthmus_amqp091::client::method::DECLARE_OK;
+use isthmus_amqp091::client::queue_counts;
 use isthmus_model::stream::MAX_AGE;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +16,8 @@ use crate::end::Failure;
 /// Brokers close a silent connection after two or three heartbeat intervals.
 const LOST_AFTER_HEARTBEATS: u32 = 4;
 const CONSUMERS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+const COUNTS_IN_FLIGHT: usize = 256;
 
 /// A bit of `queue.declare`.
 const DURABLE: u8 = 2;
@@ -43,6 +47,37 @@ impl Connection {
             return Ok(0);
         }
         Ok(self.declare_queue(&queue.name, DURABLE, &queue.arguments).await?.0)
+    }
+
+    /// The ready messages and the consumers of each queue; `None` for one that does not exist, or
+    /// is exclusive. The requests do not wait for each other.
+    pub(crate) async fn count_queues(
+        &mut self,
+        names: &[&str],
+    ) -> Result<Vec<Option<(u32, u32)>>, Failure> {
+        let (mut counts, mut asked) = (Vec::with_capacity(names.len()), 0);
+        while counts.len() < names.len() {
+            if asked < counts.len() + COUNTS_IN_FLIGHT / 2 {
+                let until = names.len().min(counts.len() + COUNTS_IN_FLIGHT);
+                names[asked..until].iter().for_each(|name| self.ask_for_backlog(name));
+                asked = until;
+            }
+            let reply = self.expect(DECLARE_OK).await;
+            let gone = [ReplyCode::NotFound, ReplyCode::ResourceLocked];
+            // RabbitMQ has the same code for a queue whose node is down.
+            let is_down = reply.as_ref().is_err_and(|failure| {
+                !["no queue", "exclusive access"].iter().any(|it| failure.text.contains(it))
+            });
+            if !is_down && gone.into_iter().any(|code| self.is_closed_with(code)) {
+                // The closed channel has discarded the other requests.
+                self.open_channel().await?;
+                counts.push(None);
+                asked = counts.len();
+            } else {
+                counts.push(Some(queue_counts(&reply?)?));
+            }
+        }
+        Ok(counts)
     }
 
     /// Waits until `queue` has no consumer, at most until the server must have noticed a lost

@@ -14,6 +14,7 @@ use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, Lifetime, QueueId, Topol
 
 use crate::context::Context;
 use crate::definition::{Queue, declares_stream};
+use crate::supervisor::Shared;
 
 pub(crate) async fn change(client: &Client, change: TopologyChange) -> Result<(), CommandError> {
     client.ask(|token| Command::Topology { token, change }).await.map(drop)
@@ -21,9 +22,14 @@ pub(crate) async fn change(client: &Client, change: TopologyChange) -> Result<()
 
 /// Ends a persistent session of the bridge, with its notes.
 pub(crate) async fn end_session(cx: &Context, vhost: &str, name: &str) -> Result<(), CommandError> {
+    end_session_of(&cx.shared, vhost, name).await
+}
+
+/// The same for any bridge.
+pub(crate) async fn end_session_of(shared: &Shared, vhost: &str, name: &str) -> Result<(), CommandError> {
     let client = format!("{BRIDGE_CLIENT_PREFIX}{name}").into();
     let op = ManageOp::EndSession { vhost: vhost.into(), client };
-    match cx.shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await {
+    match shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await {
         Ok(_) | Err(CommandError::NotFound(_)) => Ok(()),
         Err(error) => Err(error),
     }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_api::migrations::following::FollowDirection;
 use isthmus_broker::{Client, Unrestricted, User};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
-use super::{Kind, Leg, Move, bridge_name, names, subscribers, tally, topics};
+use super::{Kind, Leg, Move, bridge_name, tally, topics};
 use crate::context::Context;
 use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::{Definition, Input, Output};
@@ -38,7 +37,7 @@ impl Bridges {
         Context::new(&self.shared, &leg.key, &leg.plan, &origin, meter)
     }
 
-    /// Does `rollback`, `resume`, `follow` or `finish` to the move with this virtual host and name.
+    /// Does `rollback`, `resume` or `finish` to the move with this virtual host and name.
     ///
     /// # Errors
     /// If there is no such move or action, or the move is not ready for the action.
@@ -52,10 +51,6 @@ impl Bridges {
         is_forced: bool,
     ) -> BoxFuture<'a, Result<(), CommandError>> {
         Box::pin(async move {
-            if action == "follow" {
-                return self.follow_again(operator, (vhost, name)).await;
-            }
-            let exclusive = self.exclusive().await;
             let acting = Acting { bridges: self, user, operator, vhost };
             let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
             let found = acting.find(name).ok_or_else(missing)?;
@@ -64,8 +59,7 @@ impl Bridges {
                 "resume" => acting.forward(name, None, is_forced).await,
                 "finish" => acting.finish(&found, is_forced).await,
                 _ => Err(CommandError::NotFound(format!("there is no action '{action}'"))),
-            }?;
-            exclusive.set_manual(operator, &[found], true).await
+            }
         })
     }
 }
@@ -122,8 +116,7 @@ impl Acting<'_> {
                 leg.key.name
             )))
         };
-        // The follower pauses a move while it has no direction.
-        if is_forced || !leg.is_running() && leg.meter.lock().is_followed {
+        if is_forced {
             return self.stop(leg).await;
         }
         if !leg.is_running() {
@@ -217,16 +210,6 @@ impl Acting<'_> {
     ) -> Result<(), CommandError> {
         self.check_other_move(name, true)?;
         let runs = self.validate(name, &keys)?.input.subscribes();
-        self.define_prepared(name, keys, runs).await
-    }
-
-    /// Prepares a move whose `keys` are valid. Its bridge forward `runs` for a topic.
-    async fn define_prepared(
-        &self,
-        name: &str,
-        keys: Map<String, Json>,
-        runs: bool,
-    ) -> Result<(), CommandError> {
         self.act(&bridge_name(name, false), Action::Prepare { value: value(keys), runs }).await?;
         let gone =
             || CommandError::Precondition("the move has changed meanwhile; try again".into());
@@ -246,75 +229,16 @@ impl Acting<'_> {
         self.run_back(&found).await
     }
 
-    /// Defines the move `name` for the follower, and keeps its direction.
-    pub(super) async fn enlist(
-        &self,
-        name: &str,
-        keys: Map<String, Json>,
-    ) -> Result<(), CommandError> {
-        let exists = self.find(name).is_some();
-        self.validate_as(name, &keys, true)?;
-        if !exists && name.starts_with(names::TOPIC) {
-            self.check_other_move(name, true)?;
-            return self.define_prepared(name, keys, true).await;
-        }
-        let value = value(keys);
-        let action =
-            if exists { Action::Define(value) } else { Action::Prepare { value, runs: false } };
-        self.act(&bridge_name(name, false), action).await?;
-        let Some(found) = self.find(name) else { return Ok(()) };
-        found.forward.meter.lock().is_followed = true;
-        if found.rollback().is_some() { self.run_back(&found).await } else { Ok(()) }
-    }
-
-    /// Gives a move the follower's direction. Each part can be repeated after a failover.
-    pub(super) async fn turn(&self, found: &Move, to: FollowDirection) -> Result<(), CommandError> {
-        if to == FollowDirection::Both {
-            self.act(&found.forward.key.name, Action::Resume).await?;
-            return self.run_back(found).await;
-        }
-        // A paused bridge may still be settling messages.
-        if to != FollowDirection::Here {
-            self.stop(&found.forward).await?;
-        }
-        if let Some(back) = &found.back
-            && to != FollowDirection::Old
-            && found.kind() != Kind::Topic
-        {
-            self.stop(back).await?;
-        }
-        match to {
-            FollowDirection::Here => self.forward(&found.name, None, true).await,
-            FollowDirection::Old => {
-                self.refuse_second_forwarding(found).await?;
-                self.check_other_move(&found.name, true)?;
-                self.forget_ids(&found.forward).await?;
-                self.run_back(found).await
-            }
-            FollowDirection::None | FollowDirection::Both => Ok(()),
-        }
-    }
-
     /// Checks the `keys` of a bridge forward, also against the other moves.
     pub(super) fn validate(
         &self,
         name: &str,
         keys: &Map<String, Json>,
     ) -> Result<Definition, CommandError> {
-        self.validate_as(name, keys, false)
-    }
-
-    /// A move that `is_followed` may cover other such moves, which the follower then deletes.
-    fn validate_as(
-        &self,
-        name: &str,
-        keys: &Map<String, Json>,
-        is_followed: bool,
-    ) -> Result<Definition, CommandError> {
         let bridge = bridge_name(name, false);
         let new = self.bridges.shared.config.read(self.vhost, &bridge, &value(keys.clone()));
         let new = new.map_err(CommandError::Invalid)?;
-        self.check_conflicts(name, &new, self.find(name).as_ref(), is_followed)?;
+        self.check_conflicts(name, &new, self.find(name).as_ref())?;
         Ok(new)
     }
 
@@ -323,7 +247,6 @@ impl Acting<'_> {
         name: &str,
         new: &Definition,
         found: Option<&Move>,
-        is_followed: bool,
     ) -> Result<(), CommandError> {
         let source = new.shown("src-uri");
         // A second old broker with a queue of the same name must not silently replace the first.
@@ -338,14 +261,8 @@ impl Acting<'_> {
         }
         // A move of a topic publishes here, which also fills the queues that other moves fill.
         let keys = topics::of(&new.input);
-        let is_replaced = |other: &Move| {
-            is_followed
-                && other.forward.meter.lock().is_followed
-                && subscribers::replaces(new, &other.forward.definition)
-        };
         let repeats = |other: &Move| {
             other.name != name
-                && !is_replaced(other)
                 && other.forward.definition.shown("src-uri") == source
                 && (new.input.subscribes() || other.kind() == Kind::Topic)
                 && !super::subscribers::may_overlap(new, &other.forward.definition)
@@ -447,16 +364,6 @@ impl Acting<'_> {
         } else {
             self.delete(found).await
         }
-    }
-
-    /// Deletes a move that the follower no longer needs.
-    pub(super) async fn retire(&self, found: &Move) -> Result<(), CommandError> {
-        // Moved queues may depend on what it has just taken.
-        if let Some(back) = found.back.as_ref().filter(|_| found.kind() == Kind::Topic) {
-            self.act(&back.key.name, Action::Drain).await?;
-            wait_for(back, |state| state == State::Drained).await?;
-        }
-        self.delete(found).await
     }
 
     pub(super) async fn delete(&self, found: &Move) -> Result<(), CommandError> {

@@ -68,45 +68,61 @@ pub(super) fn add(keys: &mut Map<String, Json>, more: Json) {
     }
 }
 
+/// The keys of the bridge `forward` that are the same in both directions.
+fn shared_keys(forward: &Json) -> Map<String, Json> {
+    let mut keys = forward.as_object().cloned().unwrap_or_default();
+    keys.retain(|key, _| SHARED.contains(&key.as_str()) || key.starts_with("aws-"));
+    keys
+}
+
+/// The definition of the bridge back for the bridge `forward`, with these `ends`.
+fn reversed(forward: &Json, ends: Json) -> Map<String, Json> {
+    let mut keys = shared_keys(forward);
+    add(
+        &mut keys,
+        json!({
+            IS_ROLLBACK: true,
+            "dest-protocol": forward["src-protocol"],
+            "dest-uri": forward["src-uri"],
+            "dest-version": forward["src-version"],
+        }),
+    );
+    add(&mut keys, ends);
+    keys.retain(|_, value| !value.is_null());
+    keys
+}
+
+/// The same for a bridge that fills the local `queue`.
+pub(super) fn reversed_queue(forward: &Json, queue: &str) -> Map<String, Json> {
+    let ends = json!({
+        "src-queue": queue,
+        // As the bridge forward would, it creates a JMS queue.
+        "src-predeclared": forward["dest-predeclared"],
+        "dest-address": forward["src-address"],
+        "dest-queue": forward["src-queue"],
+        "dest-predeclared": forward["src-predeclared"],
+    });
+    reversed(forward, ends)
+}
+
 impl Move {
     /// The keys that are the same in both directions.
     pub(super) fn shared_keys(&self) -> Map<String, Json> {
-        let mut keys = Map::new();
-        add(&mut keys, convert::json(&self.forward.plan.value));
-        keys.retain(|key, _| SHARED.contains(&key.as_str()) || key.starts_with("aws-"));
-        keys
+        shared_keys(&convert::json(&self.forward.plan.value))
     }
 
     /// The definition of the bridge back; `None` if the messages cannot go back.
     pub(super) fn reversed(&self) -> Option<Map<String, Json>> {
         let forward = convert::json(&self.forward.plan.value);
-        let mut keys = self.shared_keys();
-        add(
-            &mut keys,
-            json!({
-                IS_ROLLBACK: true,
-                "dest-protocol": forward["src-protocol"],
-                "dest-uri": forward["src-uri"],
-                "dest-version": forward["src-version"],
-            }),
-        );
-        let ends = match self.kind() {
+        match self.kind() {
             Kind::Topic => {
-                json!({ "src-exchange": TOPIC_EXCHANGE, "src-exchange-key": self.topics().first()? })
+                let key = self.topics().into_iter().next()?;
+                let ends = json!({ "src-exchange": TOPIC_EXCHANGE, "src-exchange-key": key });
+                Some(reversed(&forward, ends))
             }
-            Kind::Queue => json!({
-                "src-queue": self.local_queues().first()?,
-                // As the bridge forward would, it creates a JMS queue.
-                "src-predeclared": forward["dest-predeclared"],
-                "dest-address": forward["src-address"],
-                "dest-queue": forward["src-queue"],
-                "dest-predeclared": forward["src-predeclared"],
-            }),
-            Kind::Stream | Kind::Subscriptions | Kind::Scheduled => return None,
-        };
-        add(&mut keys, ends);
-        keys.retain(|_, value| !value.is_null());
-        Some(keys)
+            Kind::Queue => Some(reversed_queue(&forward, self.local_queues().first()?)),
+            Kind::Stream | Kind::Subscriptions | Kind::Scheduled => None,
+        }
     }
 }
 

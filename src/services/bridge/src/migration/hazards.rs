@@ -69,8 +69,7 @@ impl Move {
             return None;
         }
         let (vhost, name) = (&*self.forward.key.vhost, self.name.as_str());
-        // The follower detaches the move's consumer whenever the queue has none here.
-        let stays_attached = self.forward.is_running() && !self.forward.meter.lock().is_followed;
+        let stays_attached = self.forward.is_running();
         if !stays_attached && policies.is_selector_aware(vhost, name) {
             Some(SELECTOR_AWARE)
         } else {

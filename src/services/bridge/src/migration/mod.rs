@@ -2,7 +2,7 @@
 //!
 //! A move has the bridge `move.NAME` from the old broker, and after a rollback `rollback.NAME` in the
 //! other direction. They are ordinary bridges with the key `migration`, and all that is stored of it.
-//! `follow` sets the directions of all moves from one broker.
+//! `old_broker` gives the same means to the coordinator, which migrates a whole broker.
 
 mod actions;
 pub(crate) mod address;
@@ -10,13 +10,13 @@ pub(crate) mod compare;
 mod definitions;
 pub(crate) mod fingerprints;
 mod finished;
-pub(crate) mod follow;
 mod hazards;
 pub(crate) mod import;
 pub(crate) mod itself;
 mod leftovers;
 pub(crate) mod losses;
 mod message_ids;
+pub mod old_broker;
 pub(crate) mod rehearsal;
 pub(crate) mod replaced;
 mod retained;
@@ -35,13 +35,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_api::migrations::MoveKind as Kind;
+use isthmus_broker::Topology;
+use isthmus_model::CommandError;
 
 use self::survey::Product;
 use crate::definition::{Definition, Input, JmsSource, Output, Uri, stream_argument};
 use crate::message::hash;
 use crate::meter::Meter;
 use crate::stored::{Key, Plan};
-use crate::supervisor::Bridges;
+use crate::supervisor::{Bridges, Shared};
 
 /// How the names of moves begin, unless they are those of queues or MQTT topic filters.
 mod names {
@@ -76,6 +78,11 @@ fn bridge_name(name: &str, is_rollback: bool) -> String {
     }
     let start = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
     format!("{prefix}.{start}.{:016x}", hash(&[name.as_bytes()]) >> 64)
+}
+
+async fn topology(shared: &Shared) -> Result<Topology, CommandError> {
+    let copy = shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
+    copy.await.ok_or(CommandError::NotLeader)
 }
 
 impl Leg {

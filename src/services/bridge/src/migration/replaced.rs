@@ -12,16 +12,11 @@ use isthmus_contract::jms::{Destination, Kind};
 use isthmus_model::CommandError;
 use isthmus_openwire::client::Consumer;
 
-use super::Move;
-use super::follow::topology;
 use super::subscribers::queues_of;
 use super::survey::Survey;
+use super::{Move, topology};
 use crate::context::Context;
 use crate::definition::{Definition, Input, JmsSource};
-
-fn is_same_selector(one: Option<&str>, other: Option<&str>) -> bool {
-    one.unwrap_or_default().trim() == other.unwrap_or_default().trim()
-}
 
 /// What a subscription at ActiveMQ receives; `None` if its topic is not valid here.
 pub(super) fn subscribed(topic: &str, selector: Option<&str>) -> Option<Subscribed> {
@@ -78,24 +73,6 @@ pub(super) fn advice(name: &str) -> String {
 }
 
 impl Move {
-    /// Whether `old` exists at both brokers, but was created or changed after the move was defined.
-    pub(super) fn omits(&self, topology: &Topology, old: &OldSubscription) -> bool {
-        let Input::OpenWire(_, JmsSource::Subscriptions { client_id, consumers }) =
-            &self.forward.definition.input
-        else {
-            return false;
-        };
-        let is_read = |(from, _): &(Consumer, _)| {
-            from.subscription.as_deref() == Some(&*old.name)
-                && from.destination == old.topic
-                && is_same_selector(from.selector.as_deref(), Some(&old.selector))
-        };
-        let vhost = &self.forward.key.vhost;
-        *client_id == old.client_id
-            && !consumers.iter().any(is_read)
-            && queues_of(old).into_iter().flatten().any(|it| topology.queue(vhost, &it).is_ok())
-    }
-
     /// The warnings for the subscriptions that it no longer reads, while ActiveMQ may have them.
     pub(super) fn ended_warnings(
         &self,

@@ -3,8 +3,6 @@
 mod prepare;
 mod results;
 
-use std::collections::HashSet;
-
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, Unrestricted, User};
@@ -28,7 +26,7 @@ use crate::definition::{AMQP, HTTP, Input, JmsSource, Uri, declares_stream, open
 use crate::supervisor::Bridges;
 
 /// How ActiveMQ begins the names of the subscriptions of MQTT clients.
-const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
+pub(super) const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
 
 const NO_ADVISORIES: &str = "JMSType IS NULL OR JMSType <> 'Advisory'";
 
@@ -89,27 +87,15 @@ impl Bridges {
             if let Some(url) = &request.to {
                 return acting.start_to_sqs(&request, url).await;
             }
-            if request.preview {
-                return acting.start(request, false).await;
-            }
-            let exclusive = self.exclusive().await;
-            let results = acting.start(request, false).await?;
-            let started = results.iter().filter(|it| it.error.is_none() && it.skipped.is_none());
-            let started: HashSet<&str> = started.map(|it| it.name.as_str()).collect();
-            let mut moves = self.moves(Some(vhost), None);
-            moves.retain(|each| started.contains(each.name.as_str()));
-            exclusive.set_manual(operator, &moves, true).await?;
-            Ok(results)
+            acting.start(request).await
         })
     }
 }
 
 impl Acting<'_> {
-    /// If the moves are followed, they are only defined, and the connection was tested before.
-    pub(super) async fn start(
+    async fn start(
         self,
         mut request: StartMoves,
-        is_followed: bool,
     ) -> Result<Vec<StartMoveResult>, CommandError> {
         let (bridges, vhost) = (self.bridges, self.vhost);
         let shared = &bridges.shared;
@@ -130,7 +116,7 @@ impl Acting<'_> {
         let terms = terms.map_err(invalid)?;
         let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
         let starting = Starting { acting: self, request: &request, protocol, survey, client };
-        let (mut results, mut is_tested) = (Vec::new(), is_followed);
+        let (mut results, mut is_tested) = (Vec::new(), false);
         for name in starting.chosen(starting.names()?) {
             if let Some(reason) = starting.why_not_prepared(&name).await {
                 results.push(starting.skipped(&name, reason));
@@ -151,7 +137,6 @@ impl Acting<'_> {
                 match outcome.skipped.is_some() {
                     true => Ok(()),
                     false if request.preview => starting.acting.validate(&name, &keys).map(drop),
-                    false if is_followed => starting.acting.enlist(&name, keys).await,
                     false if request.prepare => starting.acting.prepare(&name, keys).await,
                     false => starting.acting.forward(&name, Some(keys), false).await,
                 }
@@ -307,7 +292,7 @@ impl Starting<'_> {
         }
     }
 
-    async fn subscription_ends(&self, client_id: &str) -> Result<Json, CommandError> {
+    pub(super) async fn subscription_ends(&self, client_id: &str) -> Result<Json, CommandError> {
         // What the old broker reports is exact, and a wrong selector would discard the backlog.
         let known = self.survey.map_or(&self.request.subscriptions, |it| &it.subscriptions);
         let mut entries = Vec::new();
@@ -391,8 +376,11 @@ impl Starting<'_> {
         if self.request.preview {
             return Ok(format!("{JMS_SUBSCRIPTION_PREFIX}{}:{}", old.client_id, old.name));
         }
-        let (hold, held) = (super::subscribers::Hold::Starting, std::slice::from_ref(old));
-        self.acting.bridges.hold_subscriptions(self.acting.vhost, hold, held).await?;
+        // Only the move of a topic could fill the subscription twice, and a cutover has none.
+        if !self.request.is_cutover {
+            let held = std::slice::from_ref(old);
+            self.acting.bridges.hold_subscriptions(self.acting.vhost, held).await?;
+        }
         let mut step = setup.start();
         loop {
             step = match step {

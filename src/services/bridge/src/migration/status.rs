@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::compare::Summary;
 use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
-use super::{Kind, Leg, Move, bridge_name, follow, hazards, names, topics, warnings};
+use super::{Kind, Leg, Move, bridge_name, hazards, names, topics, warnings};
 use crate::definition::Uri;
 use crate::end::Failure;
 use crate::local::scheduled::{may_arrive, may_get_retries};
@@ -203,7 +203,7 @@ impl Bridges {
             let moves = self.moves(vhost, None);
             // They fail only on a node that no longer leads.
             let policies = hazards::policies(&self.shared).await.unwrap_or_default();
-            let topology = follow::topology(&self.shared).await.ok();
+            let topology = super::topology(&self.shared).await.ok();
             for each in &moves {
                 if let Some(queue) = each.queue_for_sqs() {
                     all.push(self.status_to_sqs(each, queue).await);

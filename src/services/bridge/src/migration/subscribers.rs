@@ -28,15 +28,6 @@ const VIRTUAL_TOPIC: &str = "x-virtual-topic";
 /// The most shared subscriptions that a warning names.
 const NAMES_MAX: usize = 10;
 
-/// Who says that durable subscriptions will be moved.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hold {
-    /// A migration that follows consumers. It lists all of the old broker's.
-    Followed,
-    /// The start of their move.
-    Starting,
-}
-
 /// The queue of the bridge back of the topic move `name`.
 pub(super) fn relay(name: &str) -> Arc<str> {
     format!("bridge.{}", bridge_name(name, true)).into()
@@ -68,50 +59,12 @@ fn overlap(one: &Definition, other: &Definition) -> bool {
     topics::of(&one.input).iter().any(|key| others.iter().any(|it| topics::overlap(key, it)))
 }
 
-/// Whether both move JMS topics, and `wide` moves those of `narrow` and more.
-pub(super) fn replaces(wide: &Definition, narrow: &Definition) -> bool {
-    let (wide_keys, keys) = (topics::of(&wide.input), topics::of(&narrow.input));
-    is_jms_topic(wide)
-        && is_jms_topic(narrow)
-        && wide.shown("src-uri") == narrow.shown("src-uri")
-        && wide_keys != keys
-        && keys.iter().all(|key| wide_keys.iter().any(|it| topics::covers(it, key)))
-}
-
 /// Whether two moves from one broker may bring messages of the same topic.
 pub(super) fn may_overlap(one: &Definition, other: &Definition) -> bool {
     is_jms_topic(one) != is_jms_topic(other)
 }
 
 impl Bridges {
-    /// The relays that take no messages.
-    pub(super) fn closed_relays(&self, vhost: &str) -> BTreeSet<Arc<str>> {
-        let setting = self.shared.setting(&TopicMoves::key(vhost));
-        setting.map(|it| TopicMoves::read(&it).closed).unwrap_or_default()
-    }
-
-    /// The relays of the moves that the move with the relay `queue` replaces.
-    fn replaced_relays(&self, vhost: &str, queue: &str) -> Vec<Arc<str>> {
-        let relay_of = |it: &Definition| it.migration.as_ref().map(|it| relay(&it.name));
-        let all = self.jms_moves(vhost);
-        let Some(wide) = all.iter().find(|it| relay_of(it).as_deref() == Some(queue)) else {
-            return Vec::new();
-        };
-        all.iter().filter(|it| replaces(wide, it)).filter_map(relay_of).collect()
-    }
-
-    /// Opens the relay of `wide` and closes those that it replaces. That is one change, so each
-    /// message goes to the old broker once.
-    pub(super) async fn take_over_topics(&self, wide: &Move) -> Result<(), CommandError> {
-        let (vhost, own) = (&*wide.forward.key.vhost, relay(&wide.name));
-        let replaced = self.replaced_relays(vhost, &own);
-        let change = move |moves: &mut TopicMoves| {
-            moves.closed.remove(&own);
-            moves.closed.extend(replaced);
-        };
-        self.update_topic_moves(vhost, change).await
-    }
-
     /// The forward bridges from ActiveMQ in `vhost`.
     fn jms_moves(&self, vhost: &str) -> Vec<Definition> {
         let plans = self.shared.plans().into_iter().filter(|(key, plan)| {
@@ -217,7 +170,6 @@ impl Bridges {
     pub(super) async fn hold_subscriptions(
         &self,
         vhost: &str,
-        hold: Hold,
         subscriptions: &[OldSubscription],
     ) -> Result<(), CommandError> {
         let mut queues = CopiedQueues::new();
@@ -225,13 +177,7 @@ impl Bridges {
             let subscribed = replaced::subscribed(&old.topic, Some(&old.selector));
             queues.extend(queues_of(old).into_iter().flatten().map(|it| (it, subscribed.clone())));
         }
-        let change = move |moves: &mut TopicMoves| {
-            if hold == Hold::Followed {
-                moves.awaited.clear();
-            }
-            moves.awaited.extend(queues);
-        };
-        self.update_topic_moves(vhost, change).await
+        self.update_topic_moves(vhost, move |moves| moves.awaited.extend(queues)).await
     }
 
     /// The warning for an MQTT move whose topics have shared subscriptions here.
@@ -268,12 +214,8 @@ impl Acting<'_> {
             matches!(action, Action::Define(_) | Action::Prepare { .. } | Action::Delete);
         let is_topic = bridge.contains(super::names::TOPIC);
         if is_topic {
-            let starts = matches!(action, Action::Define(_) | Action::Resume);
-            // A relay that replaces others stays closed until it takes over.
-            let waits = starts && !bridges.replaced_relays(self.vhost, &queue).is_empty();
-            let closes = matches!(action, Action::Drain | Action::Delete)
-                || waits && bridges.shared.plan(&Key::new(self.vhost, bridge)).is_none();
-            let reopens = starts && !waits;
+            let reopens = matches!(action, Action::Define(_) | Action::Resume);
+            let closes = matches!(action, Action::Drain | Action::Delete);
             // What a relay takes from now on would be deleted with it, and reach no moved queue.
             let change = move |moves: &mut TopicMoves| {
                 moves.closed.retain(|it| !reopens || *it != queue);

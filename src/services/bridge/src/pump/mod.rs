@@ -225,8 +225,8 @@ impl<'g> Pump<'g> {
         Ok(())
     }
 
-    /// A move stops whenever its consumers change brokers. Returned messages would be flagged as
-    /// redelivered each time, and get closer to their delivery limit.
+    /// Messages that a stopping move returned would be flagged as redelivered, and get
+    /// closer to their delivery limit.
     async fn forward_prefetched(&mut self) -> Result<(), Failure> {
         while self.is_open() && !self.is_destination_down() && self.source.stop_intake() {
             let (wake_at, room) = (self.dispatch(), self.room());

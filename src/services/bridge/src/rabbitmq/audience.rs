@@ -27,6 +27,7 @@ impl Audience {
         let connections = consumers.iter().filter_map(|it| broker.connection(it.session));
         let uses_amqp091 = connections.map(|it| it.protocol == "AMQP 0-9-1");
         match uses_amqp091.reduce(|all, next| all && next) {
+            None if cx.expects_amqp091 => Audience::Amqp091,
             None => Audience::None,
             Some(true) => Audience::Amqp091,
             Some(false) => Audience::Other,

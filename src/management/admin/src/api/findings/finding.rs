@@ -71,8 +71,6 @@ kinds! {
     BridgeFallsBehind "bridge_falls_behind" Warning,
     BridgeLoop "bridge_loop" Warning,
     MigrationFailing "migration_failing" Warning,
-    MigrationNeedsOperator "migration_needs_operator" Warning,
-    MigrationDrift "migration_drift" Warning,
     FederationRefused "federation_refused" Urgent,
     FederationFailing "federation_failing" Warning,
     FederationDiverting "federation_diverting" Warning,

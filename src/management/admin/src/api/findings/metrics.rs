@@ -42,7 +42,7 @@ impl Api {
         page.gauge("isthmus_bridges_backlog_messages", help, bridges.backlog);
         let help = "Messages per second that all bridges forward";
         page.gauge("isthmus_bridges_forward_rate", help, bridges.rate);
-        crate::resources::bridges::following::write_metrics(self, page);
+        crate::resources::bridges::cutover::write_metrics(self, page);
 
         let (name, links) = ("isthmus_federation_links", &report.links);
         page.family(name, Type::Gauge, "Federation and mesh links, by state");

@@ -241,8 +241,7 @@ impl Api {
         found.extend(alerts::finding(self));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
-        found.extend(bridges::following::findings(self));
-        found.extend(bridges::drift_findings::check(self));
+        found.extend(bridges::cutover::finding(self));
         found.extend(state.queries.check(&all_queries, &view.settings, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;

@@ -114,7 +114,7 @@ impl Track {
                 format!("{} waiting at its source.", messages(backlog, "is", "are")),
                 "Resume the bridge to forward them.",
             );
-            return (backlog > 0 && !bridge.follows_consumers).then_some(finding.after(GRACE));
+            return (backlog > 0).then_some(finding.after(GRACE));
         }
         // An idle bridge has a backlog only of messages that its filter leaves to others.
         let reason = match growth.filter(|_| bridge.state != BridgeState::Idle) {
@@ -223,7 +223,6 @@ pub(crate) fn queue_roles(bridges: &[BridgeStatus]) -> Roles {
     };
     Roles {
         bridge_sources: (bridges.iter())
-            .filter(|bridge| !(bridge.follows_consumers && bridge.state.is_paused()))
             .filter_map(source_queue)
             .collect(),
         dead_letter_queues: bridges.iter().filter_map(dead_letter_queue).collect(),

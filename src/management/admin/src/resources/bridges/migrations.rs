@@ -33,7 +33,15 @@ pub(super) async fn switch_off(
     caller: Caller,
 ) -> Result<Json<Vec<SwitchOff>>, ApiError> {
     check_listing(&api, &caller, None).await?;
-    Ok(Json(api.bridges()?.switch_off().await))
+    let mut all = api.bridges()?.switch_off().await;
+    if let Some(whole) = api.migration()?.switch_off(&api.operator().await?).await {
+        // Moves that run after the migration has finished check the whole broker too.
+        all.retain(|it| it.broker != whole.broker || whole.finished && !it.finished);
+        if all.iter().all(|it| it.broker != whole.broker) {
+            all.push(whole);
+        }
+    }
+    Ok(Json(all))
 }
 
 pub(super) async fn preview(
@@ -66,6 +74,7 @@ async fn start_or_preview(
     let request = serde_json::from_value(fields(body)?.into())
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     let request = StartMoves { preview, ..request };
+    api.migration()?.check_manual_move()?;
     Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, vhost, request).await?))
 }
 

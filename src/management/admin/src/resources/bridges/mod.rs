@@ -1,9 +1,8 @@
 //! Bridges: their status in our own form and in that of RabbitMQ's shovels, and what operators do to
 //! them. They are defined as the parameter `shovel`.
 
-pub(crate) mod drift_findings;
+pub(crate) mod cutover;
 pub(crate) mod findings;
-pub(crate) mod following;
 mod history;
 pub(crate) mod metrics;
 mod migrations;
@@ -23,9 +22,6 @@ use isthmus_api::bridges::{
 };
 use isthmus_api::common::{Object, Unchecked};
 use isthmus_api::field;
-use isthmus_api::migrations::following::{
-    FinishMigrationResult, MigrationPreview, MigrationStatus, StartMigration,
-};
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
 use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
 use isthmus_api::rehearsals::{Rehearsal, StartRehearsal};
@@ -57,10 +53,13 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/shovels/vhost/{vhost}/{name}" management get_shovel "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker restart "Restart a bridge";
-    get    "/api/migration" monitoring following::get "The migration of a whole broker: each queue's consumers and direction; null if none was started";
-    post   "/api/migration" administrator following::start "Start migrating RabbitMQ or ActiveMQ, so that messages follow their consumers";
-    post   "/api/migration/preview" administrator following::preview "Check a request to start a migration, and change nothing";
-    post   "/api/migration/finish" administrator following::finish "Move the last backlogs, and end the migration once the old broker can be switched off";
+    get    "/api/migration" monitoring cutover::get "The migration of a whole broker, and which broker is in charge; null if none was started";
+    post   "/api/migration" administrator cutover::start "Start migrating RabbitMQ or ActiveMQ, and relay clients to it";
+    post   "/api/migration/preview" administrator cutover::preview "Check a request to start a migration, and change nothing";
+    post   "/api/migration/check" administrator cutover::check "Check whether the cutover, or after it a rollback, would work, and change nothing";
+    post   "/api/migration/cutover" administrator cutover::cut_over "Disconnect the relayed clients, move the backlogs, and serve the clients here";
+    post   "/api/migration/rollback" administrator cutover::roll_back "Put the old broker in charge again";
+    post   "/api/migration/finish" administrator cutover::finish "Perform a missing cutover, and end the migration once the old broker can be switched off";
     get    "/api/migrations" monitoring migrations::list "All moves: what is left, who still uses the old broker, counts and checksums";
     get    "/api/migrations/{vhost}" monitoring migrations::list "The moves of a virtual host";
     post   "/api/migrations/{vhost}" administrator migrations::start "Start moving queues, subscriptions or topics from an old broker";
@@ -70,7 +69,7 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/rehearsals/{vhost}" administrator rehearsals::start "Start comparing an old broker's live traffic with what this broker would do";
     post   "/api/migrations/{vhost}/mqtt-import" administrator migrations::import_mqtt "Import persistent MQTT sessions and retained messages";
     get    "/api/old-brokers" monitoring migrations::switch_off "Whether each old broker can be switched off";
-    post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move, or let it follow its consumers again";
+    post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move";
 };
 
 /// Something to do to a bridge.
@@ -93,9 +92,6 @@ pub trait Bridges: crate::BridgeSource {
     /// The status of all, without asking their source queues. Called on a thread that may block.
     fn summaries(&self) -> Vec<BridgeStatus>;
 
-    /// The differences that the copying of a running migration has left.
-    fn drift(&self) -> Vec<isthmus_api::drift::Drift>;
-
     /// The virtual host and the name of the local queue that is deleted with a bridge.
     fn buffer(&self, bridge: (&str, &str)) -> Option<(String, String)>;
 
@@ -105,7 +101,7 @@ pub trait Bridges: crate::BridgeSource {
     /// Whether deleting the bridge ends an MQTT session or a durable subscription at another broker.
     fn ends_remote_subscription(&self, bridge: (&str, &str)) -> bool;
 
-    /// Encrypts the secrets of bridges and migrations with the newest key of the ring.
+    /// Encrypts the secrets of bridges and moves with the newest key of the ring.
     fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
 
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
@@ -130,33 +126,6 @@ pub trait Bridges: crate::BridgeSource {
 
     /// Whether each old broker can be switched off. It asks them.
     fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>>;
-
-    /// The latest migration of a whole broker, as it was last observed.
-    fn migration(&self) -> Option<MigrationStatus>;
-
-    /// Checks a request to start a migration, and changes nothing.
-    fn preview_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        request: StartMigration,
-    ) -> BoxFuture<'a, Result<MigrationPreview, CommandError>>;
-
-    /// Starts a migration, or changes its settings.
-    fn start_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        request: StartMigration,
-    ) -> BoxFuture<'a, Result<MigrationStatus, CommandError>>;
-
-    /// Ends the migration, or says why it cannot end yet.
-    fn finish_migration<'a>(
-        &'a self,
-        user: &'a dyn User,
-        operator: &'a Client,
-        is_forced: bool,
-    ) -> BoxFuture<'a, Result<FinishMigrationResult, CommandError>>;
 
     /// Starts a rehearsal, which replaces the previous one of `vhost`.
     fn start_rehearsal<'a>(

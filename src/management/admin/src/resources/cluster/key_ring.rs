@@ -141,6 +141,9 @@ async fn renew_link_secrets(api: &Api) -> Result<(), ApiError> {
     if let Some(bridges) = api.bridges.get() {
         bridges.renew_secrets().await?;
     }
+    if let Some(migration) = api.migration.get() {
+        migration.renew_secrets().await?;
+    }
     let is_upstream =
         |key: &SettingKey| key.component_and_name().is_some_and(|it| is_federation(it.0));
     Ok(api.broker()?.renew_secrets(is_upstream).await?)

@@ -1,5 +1,7 @@
 //! A connection to an old broker, beside those of its moves.
 
+use isthmus_model::BindingDef;
+
 use super::inventory::{Id, Object};
 use super::rabbitmq;
 use crate::amqp091::calls::Calls;
@@ -29,6 +31,14 @@ impl OldConnection {
             (Self::RabbitMq(connection), _) => rabbitmq::create(connection, object).await,
             (Self::ActiveMq(connection), Id::Queue(name)) => connection.create_queue(name).await,
             (Self::ActiveMq(_), _) => Err(Failure::refused("ActiveMQ has only queues")),
+        }
+    }
+
+    /// Close the connection after a failure.
+    pub(super) async fn unbind(&mut self, binding: &BindingDef) -> Result<(), Failure> {
+        match self {
+            Self::RabbitMq(connection) => rabbitmq::unbind(connection, binding).await,
+            Self::ActiveMq(_) => Err(Failure::refused("ActiveMQ has only queues")),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use isthmus_model::{Table, Value, json as convert};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::inventory::{Id, Inventory, Object};
@@ -15,10 +16,25 @@ const QUEUE_ARGUMENTS: [&str; 3] =
 const STORAGE_KEYS: [&str; 5] =
     ["ha-", "queue-", "max-in-memory-", "initial-cluster-size", "target-group-size"];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+/// One of the brokers of a migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Side {
+    /// The broker that is being replaced.
     Old,
+    /// This broker.
     Here,
+}
+
+impl Side {
+    /// The other broker.
+    #[must_use]
+    pub fn other(self) -> Side {
+        match self {
+            Side::Old => Side::Here,
+            Side::Here => Side::Old,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

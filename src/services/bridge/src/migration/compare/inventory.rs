@@ -8,7 +8,7 @@ use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
 use isthmus_model::internal::{Internal, is_link_name};
 use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, Table, Value, json as convert};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 /// Brokers create the objects with this prefix themselves.
 const RESERVED_PREFIX: &str = "amq.";
@@ -100,17 +100,9 @@ impl Id {
         }
     }
 
-    /// The name under which a copy is remembered; `None` for what is never copied.
-    pub(super) fn stored_name(&self) -> Option<String> {
-        let parts = match self {
-            Id::Exchange(name) => json!(["exchange", name]),
-            Id::Queue(name) => json!(["queue", name]),
-            Id::Binding(BindingId { source, destination, key, arguments }) => {
-                json!([source, Id::from(destination).stored_name(), key, arguments])
-            }
-            _ => return None,
-        };
-        Some(parts.to_string())
+    /// Whether it is an exchange, a queue or a binding, which clients can declare.
+    pub(super) fn is_declarable(&self) -> bool {
+        matches!(self, Id::Exchange(_) | Id::Queue(_) | Id::Binding(_))
     }
 }
 

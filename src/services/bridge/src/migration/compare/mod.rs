@@ -1,11 +1,11 @@
-//! Compares the definitions of an old broker with those of this one, and keeps them in step.
+//! Compares the definitions of an old broker with those of this one.
 //!
 //! `here`, `rabbitmq` and `activemq` each make an `inventory`, and `differences` compares two.
-//! `copying` removes the differences that are new objects, and `report` describes the rest as drift.
+//! `report` describes the differences as the drift of moves, and `align` removes them for a cutover.
 
 mod activemq;
+pub(super) mod align;
 mod connection;
-mod copying;
 mod differences;
 mod here;
 mod inventory;
@@ -19,18 +19,17 @@ use std::time::Duration;
 
 use isthmus_api::drift::Drift;
 use isthmus_broker::Topology;
-use isthmus_model::{CommandError, Destination};
+use isthmus_model::Destination;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::connection::OldConnection;
-use self::copying::Failures;
-use self::differences::{Difference, How, Side};
+pub use self::differences::Side;
+use self::differences::{Difference, How};
 pub(super) use self::inventory::{BindingId, has_exact_arguments};
 use self::inventory::{Id, Inventory, expires_ms};
 pub(super) use self::rabbitmq::binding;
 use self::retries::{Routes, Targets};
-use super::fingerprints::Fingerprints;
 use super::survey::Management;
 use crate::context::Context;
 use crate::definition::{Input, Uri};
@@ -38,9 +37,6 @@ use crate::supervisor::Bridges;
 
 /// How long a status is reused, so that a watching console does not load the old broker.
 const FRESH_FOR: Duration = Duration::from_secs(5);
-
-/// Without another round of copying, its result is dropped after this long.
-const SYNCED_FOR: Duration = Duration::from_secs(120);
 
 /// The most differences in a status, which every move repeats, and in a switch-off answer.
 const STATUS_ITEMS_MAX: usize = 10;
@@ -82,14 +78,8 @@ impl<'a> Pair<'a> {
         self.cx.definition.uris().next().map(Uri::origin).unwrap_or_default()
     }
 
-    /// The persistent session that remembers what has been at both brokers.
-    fn session(&self) -> String {
-        let old = format!("{}/{}", self.origin(), self.old_vhost);
-        format!("definitions/{:016x}", super::fingerprints::fingerprint(old.as_bytes()))
-    }
-
     fn key(&self) -> Key {
-        (self.vhost.to_owned(), self.session())
+        (self.vhost.to_owned(), format!("{}/{}", self.origin(), self.old_vhost))
     }
 
     fn no_drift(&self) -> Drift {
@@ -103,13 +93,9 @@ impl<'a> Pair<'a> {
 
 /// Both brokers at one moment.
 struct Comparison {
-    began: Instant,
     old: Inventory,
     here: Inventory,
     differences: Vec<Difference>,
-    failures: Failures,
-    /// The non-durable objects that have been at both brokers since either has last started.
-    transient: BTreeSet<Id>,
     routes: Routes,
     /// Why users, permissions and policies are left out.
     settings_error: Option<String>,
@@ -119,15 +105,6 @@ impl Comparison {
     fn is_transient(&self, id: &Id) -> bool {
         self.old.is_transient(id) || self.here.is_transient(id)
     }
-}
-
-/// What a round of copying leaves of its [`Comparison`].
-#[derive(Clone)]
-struct Synced {
-    began: Instant,
-    drift: Drift,
-    failures: Failures,
-    transient: BTreeSet<Id>,
 }
 
 /// What the status of moves shows of a comparison.
@@ -163,7 +140,6 @@ type Key = (String, String);
 #[derive(Default)]
 pub(crate) struct Comparisons {
     summaries: Mutex<BTreeMap<Key, (Instant, Arc<Summary>)>>,
-    synced: Mutex<BTreeMap<Key, Synced>>,
 }
 
 impl Comparisons {
@@ -172,22 +148,6 @@ impl Comparisons {
         all.retain(|_, (at, _)| at.elapsed() < FRESH_FOR);
         all.insert(pair.key(), (Instant::now(), Arc::clone(&summary)));
         summary
-    }
-
-    fn store_synced(&self, pair: &Pair<'_>, compared: Comparison) {
-        let drift = self.store(pair, Summary::of(pair, &compared)).drift.clone();
-        let Comparison { began, failures, transient, .. } = compared;
-        self.synced.lock().insert(pair.key(), Synced { began, drift, failures, transient });
-    }
-
-    /// Call it when the term ends, and with it this broker's non-durable objects.
-    pub(super) fn clear(&self) {
-        self.synced.lock().clear();
-    }
-
-    fn remove(&self, pair: &Pair<'_>) {
-        self.summaries.lock().remove(&pair.key());
-        self.synced.lock().remove(&pair.key());
     }
 }
 
@@ -206,7 +166,7 @@ impl Bridges {
     }
 
     async fn compare(&self, pair: &Pair<'_>) -> Result<Comparison, String> {
-        let (Pair { cx, vhost, old_vhost }, began) = (*pair, Instant::now());
+        let Pair { cx, vhost, old_vhost } = *pair;
         let uri = pair.management().ok_or("the move has no management URL (--management)")?;
         let failed = |problem| format!("the management API at {uri}: {problem}");
         let api = Management::new(&cx.shared, &cx.vhost, uri).map_err(failed)?;
@@ -215,7 +175,7 @@ impl Bridges {
         let (mut old, routes) = if pair.is_activemq() {
             (activemq::inventory(&api).await.map_err(failed)?, Routes::default())
         } else {
-            let listed = rabbitmq::read(&api, old_vhost).await.map_err(failed)?;
+            let listed = rabbitmq::read(&api, old_vhost, true).await.map_err(failed)?;
             consumed.extend(rabbitmq::consumed_expiring_queues(&listed));
             (rabbitmq::inventory(&listed), Routes::of(&listed))
         };
@@ -223,18 +183,11 @@ impl Bridges {
             true => None,
             false => Some(rabbitmq::add_settings(&mut old, &api, old_vhost).await),
         };
-        let snapshot = cx.shared.broker.inspect(|leader| {
-            (leader.dispatcher().topology().clone(), leader.dispatcher().clients().clone())
-        });
-        let (topology, clients) =
-            snapshot.await.ok_or_else(|| CommandError::NotLeader.to_string())?;
+        let topology = super::topology(&cx.shared).await.map_err(|error| error.to_string())?;
         let mut here = here::inventory(&topology, vhost);
         consumed.extend(self.consumed_expiring_queues(&topology, vhost).await);
         old.remove_expiring_queues(&consumed);
         here.remove_expiring_queues(&consumed);
-        // An unused copy expires. That is no deletion, so it is copied again for a consumer.
-        let mut expired = consumed;
-        expired.retain(|id| !old.0.contains_key(id) || !here.0.contains_key(id));
         match settings {
             None => here::keep_jms_queues(&mut here),
             Some(Ok(())) => {
@@ -246,31 +199,10 @@ impl Bridges {
         if !old.0.contains_key(&dead_letters) {
             here.0.retain(|id, _| *id != dead_letters && !id.parents().contains(&dead_letters));
         }
-        let shared = Fingerprints::read(&clients, &vhost.into(), &pair.session());
-        let synced = self.shared.comparisons.synced.lock().get(&pair.key()).cloned();
-        let (since, failures, mut transient) = synced.map_or_else(
-            || (began, Failures::new(), BTreeSet::new()),
-            |it| (it.began, it.failures, it.transient),
-        );
-        if !transient.is_empty()
-            && !pair.is_activemq()
-            && rabbitmq::uptime(&api).await.map_err(failed)? <= since.elapsed()
-        {
-            transient.clear();
-        }
-        let was_at_both = |id: &Id| {
-            if expired.contains(id) || id.parents().iter().any(|it| expired.contains(it)) {
-                return false;
-            }
-            transient.contains(id) || id.stored_name().is_some_and(|it| shared.get(&it).is_some())
-        };
         Ok(Comparison {
-            began,
-            differences: differences::between(&old, &here, was_at_both),
+            differences: differences::between(&old, &here, |_| false),
             old,
             here,
-            failures,
-            transient,
             routes,
             settings_error: settings.and_then(Result::err).map(|problem| {
                 format!("users, permissions and policies, which need an administrator: {problem}")
@@ -298,13 +230,6 @@ impl Bridges {
             Ok(compared) => compared.drift(pair, ANSWER_ITEMS_MAX),
             Err(problem) => pair.unknown_drift(&problem),
         }
-    }
-
-    /// The drift that the copying of a running migration has left. It asks no other broker.
-    pub fn drift(&self) -> Vec<Drift> {
-        let mut all = self.shared.comparisons.synced.lock();
-        all.retain(|_, it| it.began.elapsed() < SYNCED_FOR);
-        all.values().map(|it| it.drift.clone()).collect()
     }
 
     /// Why RabbitMQ would still route messages to `queue` that do not reach it here.

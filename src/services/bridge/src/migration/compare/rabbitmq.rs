@@ -1,7 +1,5 @@
 //! Reads RabbitMQ's definitions from its management API, and creates them over AMQP.
 
-use std::time::Duration;
-
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_model::binding::FILTER_ARGUMENTS;
@@ -22,14 +20,14 @@ const AUTO_DELETE: u8 = 4;
 const INTERNAL: u8 = 8;
 
 const QUEUE_COLUMNS: &str = "name,type,durable,exclusive,auto_delete,arguments,messages,consumers,\
-                             effective_policy_definition";
+                             effective_policy_definition,message_bytes,message_stats.deliver_get";
 
 const EXCHANGE_COLUMNS: &str = "name,type,durable,auto_delete,internal,arguments,messages_delayed";
 
 /// A virtual host as the management API lists it.
-pub(super) struct Listed {
-    pub(super) exchanges: Vec<Json>,
-    pub(super) queues: Vec<Json>,
+pub(in crate::migration) struct Listed {
+    pub(in crate::migration) exchanges: Vec<Json>,
+    pub(in crate::migration) queues: Vec<Json>,
     pub(super) bindings: Vec<Json>,
 }
 
@@ -55,11 +53,17 @@ pub(in crate::migration) fn binding(listed: &Json) -> Option<BindingDef> {
     })
 }
 
-pub(super) async fn read(api: &Management<'_>, vhost: &str) -> Result<Listed, String> {
+/// Statistics take most of the time of a long list.
+pub(super) async fn read(
+    api: &Management<'_>,
+    vhost: &str,
+    with_statistics: bool,
+) -> Result<Listed, String> {
     let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
+    let lean = if with_statistics { "" } else { "&disable_stats=true" };
     let paths = [
-        format!("exchanges/{vhost}?columns={EXCHANGE_COLUMNS}"),
-        format!("queues/{vhost}?columns={QUEUE_COLUMNS}"),
+        format!("exchanges/{vhost}?columns={EXCHANGE_COLUMNS}{lean}"),
+        format!("queues/{vhost}?columns={QUEUE_COLUMNS}{lean}"),
         format!("bindings/{vhost}"),
     ];
     let (exchanges, queues, bindings) =
@@ -100,13 +104,6 @@ pub(super) fn consumed_expiring_queues(listed: &Listed) -> impl Iterator<Item = 
     let expiring = listed.queues.iter().filter(|it| it["arguments"]["x-expires"].is_number());
     let consumed = expiring.filter(|it| it["consumers"].as_u64() > Some(0));
     consumed.map(|it| Id::Queue(text(it, "name").into()))
-}
-
-/// The time for which all its nodes have been running; zero while one is down or starting.
-pub(super) async fn uptime(api: &Management<'_>) -> Result<Duration, String> {
-    let nodes = list(api, "nodes?columns=running,uptime").await?;
-    let uptime_ms = |node: &Json| node["uptime"].as_u64().filter(|_| node["running"] == true);
-    Ok(Duration::from_millis(nodes.iter().map(uptime_ms).min().flatten().unwrap_or(0)))
 }
 
 /// A queue of an old broker, whose arguments are not interpreted.
@@ -181,4 +178,18 @@ pub(super) async fn create(
         return Err(Failure::refused("a name or key is longer than 255 bytes"));
     }
     connection.run(method, &arguments).await
+}
+
+/// Removes a binding.
+pub(super) async fn unbind(connection: &mut Connection, def: &BindingDef) -> Result<(), Failure> {
+    let (source, key, arguments) = (Name(&def.source), Name(&def.routing_key), Fields(&def.arguments));
+    match &def.destination {
+        Destination::Queue(name) => {
+            connection.run(method::UNBIND, &[TICKET, Name(name), source, key, arguments]).await
+        }
+        Destination::Exchange(name) => {
+            let unbind = [TICKET, Name(name), source, key, Bits(0), arguments];
+            connection.run(method::EXCHANGE_UNBIND, &unbind).await
+        }
+    }
 }

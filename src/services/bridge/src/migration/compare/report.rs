@@ -27,27 +27,20 @@ impl Difference {
 impl Comparison {
     /// Whether a difference blocks the switch-off; `None` if it is not worth reporting.
     fn blocks(&self, pair: &Pair<'_>, Difference { id, how }: &Difference) -> Option<bool> {
-        let has_failed = self.failures.contains_key(id);
         let is_administrator = |user: &str| {
             let found = self.here.0.get(&Id::User(user.into()));
             matches!(found, Some(Object::Setting(it)) if tags(it).contains("administrator"))
         };
         match (id, how) {
-            (Id::Queue(_) | Id::Exchange(_), How::OnlyAt(Side::Here)) => {
-                has_failed.then_some(false)
-            }
-            // An ordinary clean-up after its applications have moved.
-            (Id::Queue(_) | Id::Exchange(_), How::DeletedAt(Side::Old)) => Some(false),
+            (Id::Queue(_) | Id::Exchange(_), How::OnlyAt(Side::Here)) => None,
             // Isthmus has an administrator of its own.
             (_, How::OnlyAt(Side::Here)) => {
                 (!id.user().is_some_and(is_administrator)).then_some(false)
             }
             // Applications declare these again whenever they connect.
-            (_, How::OnlyAt(_) | How::DeletedAt(_)) if self.is_transient(id) => Some(has_failed),
+            (_, How::OnlyAt(_)) if self.is_transient(id) => Some(false),
             // Clients create JMS queues by using them, but a virtual topic fills only existing ones.
-            (Id::Queue(name), _) if pair.is_activemq() && virtual_topic(name).is_none() => {
-                (has_failed || matches!(how, How::DeletedAt(_))).then_some(false)
-            }
+            (Id::Queue(name), _) if pair.is_activemq() && virtual_topic(name).is_none() => None,
             // Plans narrow access on purpose, and a refused client notices it.
             (_, How::Differs(_)) => Some(id.user().is_none()),
             _ => Some(!id.user().is_some_and(|user| pair.logs_in_as(user))),
@@ -61,9 +54,7 @@ impl Comparison {
             .collect();
         all.sort_by_key(|(blocks, _)| !blocks);
         let item = |(blocks, difference): &(bool, &Difference)| {
-            let failure = self.failures.get(&difference.id);
-            let reason = failure.map(|(_, why)| format!(", and cannot be copied: {why}"));
-            DriftItem { text: difference.describe() + &reason.unwrap_or_default(), blocks: *blocks }
+            DriftItem { text: difference.describe(), blocks: *blocks }
         };
         Drift {
             count: all.len(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::{Request, StatusCode, header};
-use isthmus_api::migrations::following::SENDER_HEADER;
+use isthmus_api::migrations::cutover::SENDER_HEADER;
 use isthmus_api::migrations::{OldClient, OldSubscription};
 use isthmus_outbound::HttpClient;
 use serde_json::Value as Json;

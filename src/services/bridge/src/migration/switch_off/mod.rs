@@ -115,18 +115,8 @@ fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
         // The old broker does not report what is left for a topic's or a stream's move.
         MoveState::Forwarding => "is still receiving messages".to_owned(),
         MoveState::Moving => "is still transferring its backlog".to_owned(),
-        // The follower pauses a move without a direction. Its backlog is checked, except a stream's.
-        MoveState::Paused
-            if each.forward.meter.lock().is_followed
-                && !matches!(status.kind, Kind::Stream | Kind::Topic) =>
-        {
-            return;
-        }
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
-        _ if each.forward.meter.lock().is_followed => {
-            "forwards to the old broker until no application uses that broker".to_owned()
-        }
         MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
             "forwards to the old broker; move it once its consumers are here".to_owned()
         }

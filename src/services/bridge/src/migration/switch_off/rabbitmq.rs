@@ -58,19 +58,13 @@ fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
 /// Stream clients can store offsets at RabbitMQ, whose API does not list them. Only an operator
 /// knows their names, so a stream that none has moved needs a decision.
 fn check_offsets(each: &Move, report: &mut Report) {
-    let Leg { key, definition, meter, .. } = &each.forward;
+    let Leg { key, definition, .. } = &each.forward;
     let reading = definition.migration.as_ref().and_then(|it| it.reading.as_ref());
     if each.kind() != Kind::Stream || reading.is_some_and(|it| !it.consumers.is_empty()) {
         return;
     }
     let text = format!("the stored offsets of stream '{}' in vhost '{}'", each.name, key.vhost);
-    if meter.lock().is_followed {
-        let advice = "copy them with `isthmus migrate move NAME --stream-consumer CONSUMER --from \
-                      URI --management URL`, or leave them behind with `isthmus migrate move NAME`";
-        report.unknown(Check::Subscriptions, format!("{text}; {advice}"));
-    } else {
-        report.unreported(Check::Subscriptions, format!("{text}, which are not copied"));
-    }
+    report.unreported(Check::Subscriptions, format!("{text}, which are not copied"));
 }
 
 fn check_delayed(exchange: &Json, report: &mut Report) {

@@ -1,0 +1,207 @@
+//! Reads this broker: for the roles of queues, and for a rollback.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isthmus_api::migrations::MoveKind;
+use isthmus_bridge::old_broker::{Alignment, Contents, SCHEDULER};
+use isthmus_broker::{Leader, QueueEntry, QueueStats, Topology};
+use isthmus_model::internal::Internal;
+use isthmus_model::{CommandError, Lifetime, QueueDef};
+
+use super::roles::{Use, roles};
+use super::{Live, shown};
+use crate::Side;
+use crate::snapshot::{Backlog, QueueKey, Role, Snapshot};
+
+/// Queues that are read in one turn.
+const SLICE: usize = 200;
+
+/// A queue of this broker.
+pub(super) struct Local {
+    pub(super) def: Arc<QueueDef>,
+    pub(super) stats: QueueStats,
+    pub(super) uses: Use,
+    /// Whether a persistent session holds it.
+    is_held: bool,
+    /// Whether its policy sends its messages on, as a composite queue of ActiveMQ does.
+    forwards: bool,
+    /// The offset that a stream's next message gets.
+    next: u64,
+}
+
+fn read(leader: &Leader<'_>, QueueEntry { id, def }: QueueEntry) -> Option<Local> {
+    let dispatcher = leader.dispatcher();
+    let (options, (_, stats)) = (dispatcher.queue_options(id)?, dispatcher.stats_of(&[id]).pop()?);
+    let counters = stats.counters;
+    let uses = Use {
+        dead_letters_to: options.dead_letter_exchange.clone().map(|it| (it, options.dead_letter_routing_key.clone())),
+        has_ttl: options.message_ttl_ms.is_some(),
+        has_consumers: dispatcher.receivers_of(id)?.consumers > 0,
+        was_read: counters.delivered + counters.delivered_settled + counters.fetched + counters.fetched_settled > 0,
+    };
+    let next = dispatcher.next_sequence(id).unwrap_or(0);
+    Some(Local { def, stats, uses, is_held: dispatcher.clients().is_held(id), forwards: dispatcher.forwards(id), next })
+}
+
+impl Local {
+    fn messages(&self) -> u64 {
+        self.stats.messages()
+    }
+
+    /// Why it would stay behind, for a queue whose messages cannot go back.
+    fn why_immovable(&self, class: Option<Internal>) -> Option<String> {
+        let outlives_client = !self.def.auto_delete && self.def.lifetime == Lifetime::Durable;
+        let what = match class {
+            Some(Internal::MqttSession | Internal::MqttShared) if self.is_held => "the MQTT session in queue",
+            Some(class) if class.is_jms_subscription() && outlives_client => {
+                "the subscription that the old broker lacks, in queue"
+            }
+            Some(Internal::Parked) if self.messages() > 0 => "the parked messages in queue",
+            None | Some(Internal::Temporary) if self.messages() > 0 && !self.uses.has_consumers => {
+                "the temporary queue"
+            }
+            _ => return None,
+        };
+        Some(format!("{what} '{}' (messages: {})", self.def.name, self.messages()))
+    }
+}
+
+impl Live<'_> {
+    async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
+    ) -> Result<T, CommandError> {
+        self.coordinator.broker.inspect(look).await.ok_or(CommandError::NotLeader)
+    }
+
+    pub(super) async fn topology(&self) -> Result<Topology, CommandError> {
+        self.inspect(|leader| leader.dispatcher().topology().clone()).await
+    }
+
+    /// The state of those of `queues` that still exist, by name.
+    pub(super) async fn locals(&self, queues: Vec<&QueueEntry>) -> Result<BTreeMap<String, Local>, CommandError> {
+        let mut all = BTreeMap::new();
+        for slice in queues.chunks(SLICE) {
+            let slice = Vec::from_iter(slice.iter().map(|it| QueueEntry::clone(it)));
+            let found = self.inspect(|leader| Vec::from_iter(slice.into_iter().filter_map(|it| read(leader, it))));
+            all.extend(found.await?.into_iter().map(|it| (it.def.name.to_string(), it)));
+        }
+        Ok(all)
+    }
+
+    /// The messages of these queues. Their consumers are this broker's bridges, if no client is served.
+    pub(super) async fn count_here(&self, vhost: &str, names: &[&str]) -> Result<Vec<(u64, u32)>, CommandError> {
+        let topology = self.topology().await?;
+        let all = self.locals(names.iter().filter_map(|name| topology.queue(vhost, name).ok()).collect()).await?;
+        Ok(names.iter().map(|name| (all.get(*name).map_or(0, Local::messages), 0)).collect())
+    }
+
+    /// The next offset of each stream that has had messages.
+    pub(super) async fn stream_ends(&self) -> Result<BTreeSet<(QueueKey, u64)>, CommandError> {
+        let (topology, mut ends) = (self.topology().await?, BTreeSet::new());
+        for vhost in topology.vhosts() {
+            let mut streams = topology.queues(vhost).unwrap_or_default();
+            streams.retain(|it| it.def.is_stream() && Internal::of(&it.def).is_none());
+            let all = self.locals(streams).await?.into_iter();
+            ends.extend(all.map(|(name, it)| (QueueKey { vhost: vhost.to_string(), name }, it.next)));
+        }
+        Ok(ends)
+    }
+
+    async fn add_queues_here(&self, snapshot: &mut Snapshot, vhost: &str, old: &Contents) -> Result<(), CommandError> {
+        let topology = self.topology().await?;
+        let mut queues = topology.queues(vhost).unwrap_or_default();
+        queues.retain(|it| !matches!(it.def.lifetime, Lifetime::Exclusive(_)) && !old.service_queues.contains(&it.def.name));
+        let (all, subscribed) = (self.locals(queues).await?, old.subscription_queues());
+        let uses = all.iter().map(|(name, it)| (name.clone(), it.uses.clone())).collect();
+        let (roles, ends) = (roles(&topology, vhost, &uses), self.record.lock().latest.stream_ends.clone());
+        for (name, local) in &all {
+            let (key, class) = (QueueKey { vhost: vhost.to_owned(), name: name.clone() }, Internal::guess(&local.def));
+            let (kind, role) = if subscribed.contains(&local.def.name) {
+                (MoveKind::Subscriptions, Role::Subscribed)
+            } else if class.is_some() || local.def.auto_delete {
+                snapshot.immovable.extend(local.why_immovable(class).map(|it| format!("{it} in vhost '{vhost}'")));
+                continue;
+            } else if local.def.is_stream() {
+                let is_written = local.messages() > 0 && !ends.contains(&(key.clone(), local.next));
+                snapshot.immovable.extend(is_written.then(|| format!("the messages that were published here to stream {key}")));
+                continue;
+            } else if local.forwards && self.old.address().is_activemq {
+                let text = || format!("composite queue {key}, whose messages ActiveMQ would forward again");
+                snapshot.immovable.extend((local.messages() > 0).then(text));
+                continue;
+            } else {
+                (MoveKind::Queue, roles[name.as_str()])
+            };
+            snapshot.backlogs.push(Backlog {
+                key,
+                kind,
+                role,
+                messages: local.messages(),
+                consumers: 0,
+                reported_messages: 0,
+                reported_bytes: local.stats.ready_bytes,
+                // This broker has their messages back as soon as their clients are disconnected.
+                is_used: false,
+            });
+        }
+        Ok(())
+    }
+
+    /// Adds what this broker holds outside its queues.
+    async fn add_state_here(&self, snapshot: &mut Snapshot, vhosts: Vec<String>) -> Result<(), CommandError> {
+        let vhost = vhosts.first().cloned().unwrap_or_default();
+        let read = self.inspect(move |leader| {
+            let is_moved = |vhost: &str| vhosts.iter().any(|it| it == vhost);
+            let mut retained = leader.dispatcher().retained().iter();
+            (
+                leader.ledger().branches().keys().filter(|it| is_moved(&it.vhost)).count(),
+                retained.any(|(vhost, _, topic, _)| is_moved(vhost) && !topic.starts_with("$SYS")),
+                leader.dispatcher().scheduled_count(),
+            )
+        });
+        let (prepared, has_retained, messages) = read.await?;
+        snapshot.immovable.extend((prepared > 0).then(|| format!("prepared XA transactions ({prepared})")));
+        snapshot.immovable.extend(has_retained.then(|| "retained messages".to_owned()));
+        snapshot.backlogs.push(Backlog {
+            key: QueueKey { vhost, name: SCHEDULER.to_owned() },
+            kind: MoveKind::Scheduled,
+            role: Role::Timed,
+            messages,
+            consumers: 0,
+            reported_messages: 0,
+            reported_bytes: 0,
+            is_used: false,
+        });
+        Ok(())
+    }
+
+    pub(super) async fn observe_here(&self, alignment: Alignment) -> Result<Snapshot, String> {
+        let (mut snapshot, vhosts) = (Snapshot::default(), self.old.vhosts().await?);
+        let topology = self.topology().await.map_err(shown)?;
+        for vhost in vhosts.iter().filter(|it| topology.vhost_names().contains(it.as_str())) {
+            let old = self.old.contents(vhost, Side::Here, alignment).await?;
+            self.add_queues_here(&mut snapshot, vhost, &old).await.map_err(shown)?;
+            snapshot.drift.extend(old.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));
+        }
+        // Clients of another virtual host would be relayed to one that does not exist, or to the wrong one.
+        let others = topology.vhosts().into_iter().filter(|it| !vhosts.iter().any(|old| **old == ***it));
+        let used = others.filter(|it| topology.queue_count(it).is_ok_and(|count| count > 0));
+        snapshot.drift.extend(used.map(|it| format!("vhost '{it}' exists only here")));
+        self.add_state_here(&mut snapshot, vhosts).await.map_err(shown)?;
+        if matches!(alignment, Alignment::Check | Alignment::Copy) {
+            snapshot.unprepared.extend(self.manual_moves());
+            if snapshot.backlogs.iter().any(|it| it.messages > 0 && it.kind == MoveKind::Queue) {
+                snapshot.refusals.extend(self.old.users_unable_to_retry().await?.iter().map(|user| {
+                    format!(
+                        "RabbitMQ's user '{user}' would lose a returned message that it retries through \
+                         the delivery's exchange; add |^isthmus\\.rollback\\. to its write permission"
+                    )
+                }));
+            }
+            snapshot.unchecked.push("whether the old broker accepts the clients' passwords".to_owned());
+        }
+        Ok(snapshot)
+    }
+}

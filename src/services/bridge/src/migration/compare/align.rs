@@ -1,0 +1,277 @@
+//! Makes the definitions of the broker that takes over match those of the broker in charge.
+//!
+//! What has been at both brokers is remembered in a persistent session. If the broker in charge lacks
+//! it later, it was deleted there. Everything else that only the other broker has is that broker's own.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isthmus_broker::{Client, Topology};
+use isthmus_model::internal::CREATED_FOR;
+use isthmus_model::{CommandError, Destination, SettingKind, TopologyChange, attributes};
+
+use super::connection::OldConnection;
+use super::differences::{Difference, How, Side, between, causes, tags};
+use super::inventory::{Id, Inventory, Object, has_exact_arguments};
+pub(in crate::migration) use super::rabbitmq::Listed;
+use super::{Pair, activemq, here, rabbitmq};
+use crate::context::Context;
+use crate::definition::{Place, declares_stream};
+use crate::end::Failure;
+use crate::local::change;
+use crate::migration::fingerprints::Fingerprints;
+use crate::migration::survey::Management;
+use crate::migration::topology;
+
+pub(in crate::migration) const SESSION: &str = "migration/definitions";
+
+/// The values in that session.
+const AT_BOTH: u64 = 0;
+const ONLY_HERE: u64 = 1;
+
+/// How much is done about the definitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Alignment {
+    /// They are not compared.
+    Skip,
+    /// All are compared, and nothing is changed.
+    Check,
+    /// All are compared, and exchanges, queues and bindings are copied.
+    Copy,
+    /// The same only for exchanges, queues and bindings, and without statistics, while clients wait.
+    CatchUp,
+}
+
+/// The result for one virtual host.
+pub(in crate::migration) struct Aligned {
+    /// What RabbitMQ has listed.
+    pub(in crate::migration) listed: Option<Listed>,
+    /// The differences that remain, in words.
+    pub(in crate::migration) drift: Vec<String>,
+    /// The queues of this broker's services, which stay here. Only known for a rollback.
+    pub(in crate::migration) service_queues: BTreeSet<Arc<str>>,
+}
+
+/// Changes definitions with the permissions of the migration's owner here, and of its login there.
+struct Writer<'a> {
+    pair: Pair<'a>,
+    to: Side,
+    client: Client,
+    old: Option<OldConnection>,
+}
+
+impl Writer<'_> {
+    /// Fails as a whole if the old broker cannot be reached.
+    async fn connect(&mut self) -> Result<(), String> {
+        if self.to == Side::Old && self.old.is_none() {
+            let opened = OldConnection::open(self.pair.cx).await;
+            self.old = Some(opened.map_err(|failure| failure.text.to_string())?);
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, object: (&Id, &Object)) -> Result<(), Failure> {
+        match &mut self.old {
+            Some(old) => old.create(object).await,
+            None => {
+                let Pair { vhost, .. } = self.pair;
+                Ok(here::create(&self.client, vhost, object, self.pair.is_activemq()).await?)
+            }
+        }
+    }
+
+    /// Deletes no message, and at the old broker only bindings.
+    async fn delete(&mut self, id: &Id, object: &Object) -> Result<(), Failure> {
+        let request = match (&mut self.old, id, object) {
+            (Some(old), _, Object::Binding(binding)) => return old.unbind(binding).await,
+            (None, _, Object::Binding(binding)) => TopologyChange::Unbind(binding.clone()),
+            (None, Id::Exchange(name), _) => {
+                TopologyChange::DeleteExchange { name: Arc::clone(name), if_unused: true }
+            }
+            (None, Id::Queue(name), _) => {
+                let name = Arc::clone(name);
+                TopologyChange::DeleteQueue { name, if_unused: true, if_empty: true }
+            }
+            _ => return Ok(()),
+        };
+        match change(&self.client, request).await {
+            // What is still in use here stays.
+            Err(CommandError::Precondition(_) | CommandError::NotFound(_)) => Ok(()),
+            result => Ok(result?),
+        }
+    }
+
+    async fn close(&mut self) {
+        if let Some(old) = self.old.take() {
+            old.close().await;
+        }
+    }
+}
+
+/// Those of `ids` that belong to SQS, SNS, Kinesis or a SQL query.
+async fn of_services(
+    pair: Pair<'_>,
+    client: &Client,
+    topology: &Topology,
+    ids: impl Iterator<Item = &Id>,
+) -> Result<BTreeSet<Id>, CommandError> {
+    let settings = pair.cx.shared.broker.settings().borrow().clone();
+    let kinds = [SettingKind::Topic, SettingKind::DataStream].into_iter();
+    let keys = kinds.flat_map(|kind| settings.of_kind(kind)).map(|(key, _)| key);
+    let exchanges: BTreeSet<&str> =
+        keys.filter(|key| *key.vhost == *pair.vhost).map(|key| &*key.name).collect();
+    let mut found = BTreeSet::new();
+    for id in ids {
+        let is_of_service = match id {
+            Id::Exchange(name) => exchanges.contains(&**name),
+            Id::Queue(name) => {
+                let queue = client.describe_queue(name).await?;
+                let destination = Destination::Queue(Arc::clone(name));
+                let mut bindings = topology.bindings_to(pair.vhost, &destination).into_iter().flatten();
+                queue.attributes.get(attributes::CREATED).is_some()
+                    || queue.arguments.get(CREATED_FOR).is_some()
+                    || declares_stream(&queue.arguments)
+                        && bindings.any(|it| exchanges.contains(&*it.source))
+            }
+            _ => false,
+        };
+        found.extend(is_of_service.then(|| id.clone()));
+    }
+    Ok(found)
+}
+
+/// Whether a difference in users, permissions or policies changes what clients of `from` would get.
+fn matters(
+    pair: Pair<'_>,
+    from: Side,
+    Difference { id, how }: &Difference,
+    here: &Inventory,
+    is_own: bool,
+) -> bool {
+    let is_administrator = |user: &str| {
+        let found = here.0.get(&Id::User(user.into()));
+        matches!(found, Some(Object::Setting(it)) if tags(it).contains("administrator"))
+    };
+    // Each broker has an administrator of its own.
+    let is_operator = id.user().is_some_and(|it| pair.logs_in_as(it) || is_administrator(it));
+    match *how {
+        _ if is_operator => false,
+        How::OnlyAt(side) => side == from && !is_own,
+        How::DeletedAt(_) | How::Differs(_) => true,
+    }
+}
+
+/// Stores what is at both brokers now, and before a cutover, what is only here.
+async fn remember(cx: &Context, from: Side, old: &Inventory, here: &Inventory) -> Result<(), CommandError> {
+    let (mut known, client) = Fingerprints::open(&cx.shared.broker, &cx.vhost, SESSION).await?;
+    known.keep_only(old.0.keys().chain(here.0.keys()).map(Id::to_string));
+    for id in here.0.keys() {
+        let name = id.to_string();
+        if old.0.contains_key(id) {
+            known.set(&name, Some(AT_BOTH));
+        } else if from == Side::Old && known.get(&name).is_none() {
+            known.set(&name, Some(ONLY_HERE));
+        }
+    }
+    match known.take_changes() {
+        notes if notes.is_empty() => Ok(()),
+        notes => client.note(notes).await.map(drop),
+    }
+}
+
+async fn read_old(
+    pair: Pair<'_>,
+    api: &Management<'_>,
+    alignment: Alignment,
+) -> Result<(Inventory, Option<Listed>), String> {
+    if pair.is_activemq() {
+        return Ok((activemq::inventory(api).await?, None));
+    }
+    let listed = rabbitmq::read(api, pair.old_vhost, alignment != Alignment::CatchUp).await?;
+    let mut old = rabbitmq::inventory(&listed);
+    if matches!(alignment, Alignment::Check | Alignment::Copy) {
+        rabbitmq::add_settings(&mut old, api, pair.old_vhost).await?;
+    }
+    Ok((old, Some(listed)))
+}
+
+/// Aligns the virtual host of `cx` with the broker `from`, which is in charge.
+pub(in crate::migration) async fn align(
+    cx: &Context,
+    api: &Management<'_>,
+    from: Side,
+    alignment: Alignment,
+) -> Result<Aligned, String> {
+    let (pair, to, shown) = (Pair::of(cx), from.other(), |error: CommandError| error.to_string());
+    let (mut old, listed) = read_old(pair, api, alignment).await?;
+    let topology = topology(&cx.shared).await.map_err(shown)?;
+    let mut here = here::inventory(&topology, pair.vhost);
+    if pair.is_activemq() {
+        here::keep_jms_queues(&mut here);
+    } else if matches!(alignment, Alignment::Check | Alignment::Copy) {
+        here::add_settings(&mut here, &cx.shared.broker.settings().borrow(), pair.vhost);
+    }
+    let client = cx.client(&Place { vhost: pair.vhost.to_owned(), user: None }).await.map_err(shown)?;
+    let mut service_queues = BTreeSet::new();
+    if from == Side::Here {
+        let only_here = here.0.keys().filter(|id| !old.0.contains_key(*id));
+        let own = of_services(pair, &client, &topology, only_here).await.map_err(shown)?;
+        here.0.retain(|id, _| !own.contains(id) && !id.parents().iter().any(|it| own.contains(it)));
+        service_queues.extend(own.into_iter().filter_map(|id| match id {
+            Id::Queue(name) => Some(name),
+            _ => None,
+        }));
+    }
+    if alignment == Alignment::Skip {
+        return Ok(Aligned { listed, drift: Vec::new(), service_queues });
+    }
+    let clients = cx.shared.broker.inspect(|leader| leader.dispatcher().clients().clone()).await;
+    let known = Fingerprints::read(&clients.ok_or_else(|| shown(CommandError::NotLeader))?, &cx.vhost, SESSION);
+    let all = between(&old, &here, |id| known.get(&id.to_string()) == Some(AT_BOTH));
+    let is_drift = |it: &&Difference| match it.id.is_declarable() {
+        true => matches!(it.how, How::Differs(_)),
+        false => matters(pair, from, it, &here, known.get(&it.id.to_string()) == Some(ONLY_HERE)),
+    };
+    let mut drift = Vec::from_iter(causes(&all).filter(is_drift).map(Difference::describe));
+
+    let (source, target) = if from == Side::Old { (&old, &mut here) } else { (&here, &mut old) };
+    let declarable = || all.iter().filter(|it| it.id.is_declarable());
+    let missing = declarable().filter(|it| [How::OnlyAt(from), How::DeletedAt(to)].contains(&it.how));
+    // Bindings go before their queues and exchanges.
+    let deleted = declarable().filter(|it| it.how == How::DeletedAt(from)).rev();
+    let changes: Vec<&Id> = deleted.chain(missing).map(|it| &it.id).collect();
+    let (mut writer, mut failed) = (Writer { pair, to, client, old: None }, BTreeSet::new());
+    for id in changes {
+        let wanted = source.0.get(id);
+        let result = match wanted {
+            Some(_) if id.parents().iter().any(|it| failed.contains(it)) => continue,
+            Some(Object::Binding(it)) if from == Side::Old && !has_exact_arguments(it) => {
+                Err(Failure::refused("RabbitMQ does not report the types of its arguments"))
+            }
+            _ if alignment == Alignment::Check => continue,
+            Some(object) => {
+                writer.connect().await?;
+                writer.create((id, object)).await
+            }
+            None => {
+                writer.connect().await?;
+                writer.delete(id, &target.0[id]).await
+            }
+        };
+        match (result, wanted) {
+            (Ok(()), Some(object)) => drop(target.0.insert(id.clone(), object.clone())),
+            (Ok(()), None) => {}
+            (Err(failure), _) => {
+                let action = if wanted.is_some() { "copied" } else { "deleted" };
+                drift.push(format!("{id} cannot be {action}: {}", failure.text));
+                failed.insert(id.clone());
+                writer.close().await;
+            }
+        }
+    }
+    writer.close().await;
+    if alignment == Alignment::Copy {
+        remember(cx, from, &old, &here).await.map_err(shown)?;
+    }
+    Ok(Aligned { listed, drift, service_queues })
+}
