@@ -576,6 +576,28 @@ impl Broker {
         self.0.connections.registry.close(id, CloseReason::Forced)
     }
 
+    /// The connections of [`Broker::serve`], oldest first.
+    pub fn served_connections(&self) -> Vec<ConnectionStatus> {
+        self.0.connections.registry.with_sessions()
+    }
+
+    /// Closes the connections of [`Broker::serve`] as a stopping node does. Completes when what
+    /// they held is released and committed, or this node does not lead.
+    pub async fn close_served_connections(&self) {
+        const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+        let ids: Arc<[SessionId]> = self.served_connections().iter().map(|it| it.id).collect();
+        for id in ids.iter() {
+            self.0.connections.registry.close(*id, CloseReason::Shutdown);
+        }
+        while !ids.is_empty() {
+            let ids = Arc::clone(&ids);
+            if self.look(move |engine| Some(engine.has_any_session(&ids))).await != Some(true) {
+                break;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// As [`Broker::close_connection`], because the client's certificate has been revoked.
     pub fn close_revoked(&self, id: SessionId) -> bool {
         self.0.connections.registry.close(id, CloseReason::Revoked)

@@ -284,6 +284,7 @@ impl Connection {
         }
         moved |= !self.events.is_empty();
         let mut events = std::mem::take(&mut self.events);
+        let mut is_shut_down = false;
         for event in events.drain(..) {
             if let Event::Done { token: REPORTS, result } = event {
                 self.take_reports(result);
@@ -313,7 +314,10 @@ impl Connection {
                     self.answered(*token);
                     self.owned.answered(*token, result.is_ok());
                 }
-                Event::Closed(reason) => self.closed_by_broker(*reason),
+                Event::Closed(reason) => {
+                    is_shut_down |= *reason == CloseReason::Shutdown;
+                    self.closed_by_broker(*reason);
+                }
                 _ => {}
             }
             let answer = match &event {
@@ -331,6 +335,11 @@ impl Connection {
             }
         }
         self.events = events;
+        if is_shut_down {
+            // What it holds is released without waiting for the client's response.
+            self.leave_with_last_words(cx);
+            return true;
+        }
         moved |= self.poll_advisories(cx);
         moved |= self.poll_screening(cx);
         moved |= self.poll_recheck(cx, delivered > 0);

@@ -330,6 +330,13 @@ impl Registry {
         self.all().iter().filter(|it| is_wanted(&it.peer)).map(|it| it.status()).collect()
     }
 
+    /// The connections that have a protocol's session, oldest first. Clients within the process have
+    /// none.
+    pub(crate) fn with_sessions(&self) -> Vec<ConnectionStatus> {
+        let has_session = |it: &&Arc<OpenConnection>| it.questions.senders.lock().is_some();
+        self.all().iter().filter(has_session).map(|it| it.status()).collect()
+    }
+
     /// The block of a connection's client ID, user or address.
     pub(crate) fn block_of(&self, connection: &ConnectionStatus) -> Option<BlockTarget> {
         let ConnectionStatus { peer, user, client_id, .. } = connection;

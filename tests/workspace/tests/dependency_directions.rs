@@ -207,6 +207,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-text",
         ],
     ),
+    ("isthmus-relay", &["isthmus-api", "isthmus-broker", "isthmus-front", "isthmus-outbound"]),
     (
         "isthmus-bench",
         &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform", "isthmus-text"],

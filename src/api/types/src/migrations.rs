@@ -1,5 +1,6 @@
 //! Moves: the bridges with which `isthmus migrate` empties an old broker.
 
+pub mod cutover;
 pub mod following;
 
 use schemars::JsonSchema;

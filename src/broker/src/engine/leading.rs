@@ -113,7 +113,7 @@ pub(crate) struct Leading {
     /// Those of closed sessions that may have requests left.
     closing: Vec<(SessionId, Arc<Mailbox>)>,
     /// Those of the other closed sessions, each until so many entries are committed.
-    closed: VecDeque<(u64, Arc<Mailbox>)>,
+    closed: VecDeque<(u64, SessionId, Arc<Mailbox>)>,
     pub(super) held_sessions: HeldSessions,
     pub(super) clock: ClockSource,
     /// The term of its entries.
@@ -395,15 +395,24 @@ impl Leading {
         let entries = self.entries_proposed + u64::from(self.dispatcher.has_gathered());
         let done =
             self.closing.extract_if(.., |(id, _)| !self.dispatcher.has_waiting_requests(*id));
-        self.closed.extend(done.map(|(_, mailbox)| (entries, mailbox)));
+        self.closed.extend(done.map(|(id, mailbox)| (entries, id, mailbox)));
         let committed = self.entries_proposed - self.in_flight.len() as u64;
-        while self.closed.pop_front_if(|(entries, _)| *entries <= committed).is_some() {}
+        while self.closed.pop_front_if(|(entries, ..)| *entries <= committed).is_some() {}
     }
 
     /// Whether a closed session has requests or changes that are not committed yet.
     pub(super) fn has_closing_sessions(&self) -> bool {
         !self.closing.is_empty()
             || !self.closed.is_empty()
+            || self.dispatcher.has_suspended_requests()
+    }
+
+    /// Whether one of `sessions`, which are sorted, is open or has not been cleaned up yet.
+    pub(super) fn has_any(&self, sessions: &[SessionId]) -> bool {
+        let closing = self.closing.iter().map(|(id, _)| id);
+        let mut known =
+            self.mailboxes.keys().chain(closing).chain(self.closed.iter().map(|it| &it.1));
+        known.any(|id| sessions.binary_search(id).is_ok())
             || self.dispatcher.has_suspended_requests()
     }
 

@@ -54,6 +54,11 @@ impl Engine {
             Some(Outage { disconnected: leading.disconnect_all(), has_majority: false });
     }
 
+    /// See [`Leading::has_any`].
+    pub(crate) fn has_any_session(&self, sessions: &[SessionId]) -> bool {
+        self.serving().is_some_and(|leading| leading.has_any(sessions))
+    }
+
     /// Keeps wills waiting while their clients cannot reconnect. To be called early in each turn.
     pub(super) fn postpone_wills(&mut self, is_frozen: bool) {
         let Role::Leading(leading) = &mut self.role else { return };

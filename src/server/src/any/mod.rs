@@ -1,6 +1,7 @@
 //! Detecting a client's protocol: by the listener, by its first bytes at `any` and `anys`, or by
 //! the subprotocol of its WebSocket.
 
+mod relaying;
 mod replay;
 mod route;
 
@@ -105,10 +106,10 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Serves it in `protocol`, over a WebSocket if `name` is a subprotocol.
-    fn serve(self, broker: &Broker, protocol: &Served, name: &str) -> Next {
+    /// Serves it in `protocol`, with the subprotocol `name` if that is one.
+    fn serve(self, broker: &Broker, protocol: &Served, name: &str, is_websocket: bool) -> Next {
         let subprotocol = protocol.row.subprotocol(name);
-        broker.serve(protocol, subprotocol, self)
+        relaying::serve(broker, protocol, relaying::Transport { is_websocket, subprotocol }, self)
     }
 }
 
@@ -125,7 +126,7 @@ pub(crate) async fn serve(broker: Broker, name: &str, client: Client) -> Next {
     }
     let mut protocols = broker.protocols().iter().filter(|protocol| protocol.row.is_named(name));
     match (protocols.next(), protocols.next()) {
-        (Some(only), None) => client.serve(&broker, only, name),
+        (Some(only), None) => client.serve(&broker, only, name, false),
         (None, _) if !is_any(name) => Next::END,
         _ => detect(&broker, name, client).await,
     }
@@ -200,7 +201,7 @@ async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
     match detected {
         Ok(Ok(Detected { protocol, name, stream })) => {
             let client = Client { stream, peer, advertised, elsewhere, closing, spent };
-            return client.serve(broker, protocol, name);
+            return client.serve(broker, protocol, name, !name.is_empty());
         }
         Ok(Err(Undetected::Refused(kind, reason))) => refuse(kind, &reason),
         Ok(Err(Undetected::Disconnected(error))) => {

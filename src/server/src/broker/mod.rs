@@ -15,6 +15,7 @@ use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{CopyFlag, Refusal, RefusalKind};
 use isthmus_contract::Shortage;
 use isthmus_definitions::objects::parameter;
+use isthmus_relay::Relay;
 use tokio::net::TcpStream;
 
 pub(crate) use start::{BrokerError, log_options, open_storage};
@@ -36,6 +37,7 @@ pub(crate) struct Broker {
     handshake_timeout: Duration,
     data_dir: PathBuf,
     aws: Endpoint,
+    relay: Arc<Relay>,
     /// `mesh.name`, which overrides the stored cluster name.
     mesh_name: Option<Arc<str>>,
     template_vhosts: Arc<BTreeMap<Arc<str>, Arc<str>>>,
@@ -45,6 +47,11 @@ impl Broker {
     /// What serves AWS' SDKs.
     pub(crate) fn aws(&self) -> &Endpoint {
         &self.aws
+    }
+
+    /// What relays clients to the old broker of a migration.
+    pub(crate) fn relay(&self) -> &Arc<Relay> {
+        &self.relay
     }
 
     /// The broker itself.
@@ -91,6 +98,7 @@ impl Broker {
         let aws = crate::aws::endpoint(&config, &broker, &users, sns, firehose);
         let stream = Arc::new(config.stream.clone());
         let mesh_name = config.mesh.settings().map(|mesh| mesh.name.into());
+        let relay = Arc::new(Relay::new(broker.clone()));
         Ok(Self {
             broker,
             protocols,
@@ -99,6 +107,7 @@ impl Broker {
             handshake_timeout,
             data_dir,
             aws,
+            relay,
             mesh_name,
             template_vhosts: Arc::new(config.auth.certificate_templates.vhosts()),
         })

@@ -37,7 +37,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client that has closed its connection after waiting this long has given up. An earlier close
 /// may be a half-close.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// A client that has sent more than this has not just sent a login.
 const LOGIN_BYTES_MAX: u64 = 4 << 10;
@@ -378,7 +378,7 @@ impl Way {
 
 /// `None` if the client has closed its connection after its login. Serving it would waste the
 /// leader's time, and could take over the session of its next connection.
-fn unless_closed(mut stream: Stream) -> Option<Stream> {
+pub(crate) fn unless_closed(mut stream: Stream) -> Option<Stream> {
     let (mut login, mut limited) = (Vec::new(), (&mut stream).take(LOGIN_BYTES_MAX));
     let has_ended = unconstrained(limited.read_to_end(&mut login)).now_or_never().is_some();
     let has_given_up = has_ended && limited.limit() > 0 && is_only_login(&login);

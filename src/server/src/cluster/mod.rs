@@ -50,7 +50,7 @@ use crate::net::{ListenError, Reserved};
 
 pub(crate) use self::api::{Operations, router};
 pub(crate) use self::certificates::Certificates;
-pub(crate) use self::clients::{Clients, Serve, Taken};
+pub(crate) use self::clients::{Clients, GIVEN_UP_AFTER, Serve, Taken, unless_closed};
 use self::forming::Forming;
 pub(crate) use self::http::{LISTENER as HTTP, LOCAL_LISTENER as LOCAL_HTTP, passing};
 pub(crate) use self::logins::LoginsOf;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_amqp091::{Amqp091Encoding, Amqp091Session, SessionConfig};
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
@@ -20,6 +21,7 @@ pub(super) const ROW: Protocol = Protocol {
     subprotocols: &[Subprotocol { name: "amqp", payload: Payload::Bytes }],
     encoding: (EncodingId::AMQP_0_9_1, &Amqp091Encoding),
     can_refer: false,
+    relayed_as: Some(RelayProtocol::Amqp091),
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
         Arc::new(move |client, now| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_amqp10::{Amqp10Encoding, Amqp10Session, SessionConfig};
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_contract::jms::Prefixes;
 use isthmus_contract::model::{Credentials, EncodingId, Encodings, Secret, SessionId};
 use isthmus_front::first::FirstBytes;
@@ -31,6 +32,7 @@ pub(super) const ROW: Protocol = Protocol {
     ],
     encoding: (EncodingId::AMQP_1_0, &Amqp10Encoding::DEFAULT),
     can_refer: false,
+    relayed_as: Some(RelayProtocol::Amqp10),
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
         Arc::new(move |client, now| {

@@ -19,6 +19,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_aws::{AwsEncoding, KinesisEncoding};
 use isthmus_broker::StompDialect;
 use isthmus_contract::Session;
@@ -55,6 +56,8 @@ pub(crate) struct Protocol {
     /// Whether its sessions can refer clients to another node ([`NewClient::refer_to`]). Otherwise
     /// a standby that refuses clients closes their connections without a word.
     pub(crate) can_refer: bool,
+    /// Its name in a migration's routes. `None` if its clients are always served here.
+    pub(crate) relayed_as: Option<RelayProtocol>,
     /// Reads the configuration, once at a start; what it returns makes the sessions.
     pub(crate) sessions: fn(&Config, Encodings) -> OpenSession,
 }
@@ -229,6 +232,7 @@ impl Protocols {
 }
 
 /// A protocol that is served.
+#[derive(Clone)]
 pub(crate) struct Served {
     pub(crate) row: &'static Protocol,
     pub(crate) open_session: OpenSession,

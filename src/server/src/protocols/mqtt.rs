@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_admin::MqttMapping;
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_broker::DeliveryChecks;
 use isthmus_contract::Session;
 use isthmus_contract::model::{
@@ -43,6 +44,7 @@ pub(super) const ROW: Protocol = Protocol {
     ],
     encoding: (EncodingId::MQTT, &MqttEncoding),
     can_refer: true,
+    relayed_as: Some(RelayProtocol::Mqtt),
     sessions: |config, encodings| {
         // Sessions share what is the same for all: there may be hundreds of thousands.
         let shared = Arc::new(mqtt_settings(config, encodings));

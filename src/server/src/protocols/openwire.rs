@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_openwire::{IdleConnections, OpenWireEncoding, OpenWireSession, SessionConfig};
@@ -21,6 +22,7 @@ pub(super) const ROW: Protocol = Protocol {
     subprotocols: &[],
     encoding: (EncodingId::OPENWIRE, &OpenWireEncoding),
     can_refer: false,
+    relayed_as: Some(RelayProtocol::OpenWire),
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
         Arc::new(move |client, now| {

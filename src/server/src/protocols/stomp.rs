@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_broker::StompDialect;
 use isthmus_contract::jms::Prefixes;
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
@@ -32,6 +33,7 @@ pub(super) const ROW: Protocol = Protocol {
     ],
     encoding: (EncodingId::STOMP, &StompEncoding),
     can_refer: false,
+    relayed_as: Some(RelayProtocol::Stomp),
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
         let jms = openwire::settings(config, encodings);

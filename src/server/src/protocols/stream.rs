@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_contract::model::EncodingId;
 use isthmus_front::first::FirstBytes;
 use isthmus_stream::{EntryEncoding, SessionConfig, StreamSession};
@@ -21,6 +22,7 @@ pub(super) const ROW: Protocol = Protocol {
     subprotocols: &[],
     encoding: (EncodingId::STREAM, &EntryEncoding),
     can_refer: false,
+    relayed_as: Some(RelayProtocol::Stream),
     sessions: |config, encodings| {
         let shared = SessionConfig {
             frame_bytes_max: u32::try_from(config.stream.frame_bytes_max.0).unwrap_or(u32::MAX),

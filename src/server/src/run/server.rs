@@ -169,6 +169,8 @@ impl Server {
         let logins = Arc::clone(&users.logins);
         isthmus_tasks::restarting("auth-backends", move || Arc::clone(&logins).maintain())
             .spawn_in(&mut background);
+        isthmus_tasks::critical("relay", Arc::clone(broker.relay()).follow_gate())
+            .spawn_in(&mut background);
         let mut server = Server {
             cloudwatch: resources.cloudwatch.map(|to| Exporter::new(to, broker.inner().clone())),
             config,

@@ -15,3 +15,4 @@ pub mod proxy;
 pub mod proxy_tls;
 pub mod records;
 pub mod upgrade;
+pub mod whole_frames;

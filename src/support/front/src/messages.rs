@@ -53,7 +53,7 @@ impl Cutter {
 
     /// Reads `bytes` up to the end of a frame, or of the line ends between two; returns its offset,
     /// or `None` if it is not in `bytes`.
-    fn cut(&mut self, bytes: &[u8]) -> Option<usize> {
+    pub(crate) fn cut(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut at = 0;
         while at < bytes.len() {
             match &mut self.0 {

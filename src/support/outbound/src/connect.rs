@@ -1,14 +1,15 @@
 //! Opens TCP and TLS connections, directly or through a proxy.
 
 use std::fmt::{self, Display};
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -136,6 +137,29 @@ impl Connector {
         })
     }
 
+    /// Opens a TCP connection that its local address identifies: no other socket has that port.
+    ///
+    /// # Errors
+    /// As [`Connector::connect`], and [`Error::Invalid`] if a proxy would hide the address.
+    #[inline(never)]
+    pub fn connect_identified<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+        tls: bool,
+    ) -> Pending<'a, TcpStream> {
+        Box::pin(async move {
+            let server = Origin::new(host, port, tls);
+            if let Some(proxy) = self.proxy(&server)? {
+                return Err(Error::Invalid(format!(
+                    "{host} must be reached directly, not through the proxy {proxy}; add it to \
+                     outgoing.no_proxy"
+                )));
+            }
+            self.dial(&server, self.check.as_deref(), LocalPort::Exclusive).await
+        })
+    }
+
     /// Starts TLS on an open connection to `host`, for protocols that negotiate it first.
     ///
     /// # Errors
@@ -174,7 +198,7 @@ impl Connector {
                 self.tunnel(proxy, &authority(&server.host, server.port)).await?
             }
             Some(proxy) => self.tunnel_to_checked(proxy, server).await?,
-            None => self.dial(server, self.check.as_deref()).await?,
+            None => Box::new(self.dial(server, self.check.as_deref(), LocalPort::Shared).await?),
         };
         let name = self.server_name.as_deref().unwrap_or(&server.host);
         self.secure(stream, server, name, &self.tls).await
@@ -184,7 +208,7 @@ impl Connector {
     pub(crate) async fn open_proxy(&self, proxy: &Proxy, target: &str) -> Result<Stream, Error> {
         let origin = &proxy.origin;
         let opening = async {
-            let stream = self.dial(origin, None).await?;
+            let stream = Box::new(self.dial(origin, None, LocalPort::Shared).await?);
             let tls = if origin.tls { self.tls.for_proxy() } else { Tls::system() };
             self.secure(stream, origin, &origin.host, &tls).await
         };
@@ -238,7 +262,12 @@ impl Connector {
         }
     }
 
-    async fn dial(&self, server: &Origin, check: Option<&Check>) -> Result<Stream, Error> {
+    async fn dial(
+        &self,
+        server: &Origin,
+        check: Option<&Check>,
+        local: LocalPort,
+    ) -> Result<TcpStream, Error> {
         let mut failure = None;
         let (mut addresses, mut share) = (resolve(server).await?.into_iter(), self.timeout);
         while let Some(address) = addresses.next() {
@@ -251,16 +280,37 @@ impl Connector {
                 share = share.map(|share| share / 2);
             }
             let allowed = share.unwrap_or(STEP_TIMEOUT);
-            failure = Some(match timeout(allowed, TcpStream::connect(address)).await {
+            failure = Some(match timeout(allowed, local.connect(address)).await {
                 Ok(Ok(socket)) => {
                     configure(&socket).map_err(|error| unreachable(server, &error))?;
-                    return Ok(Box::new(socket));
+                    return Ok(socket);
                 }
                 Ok(Err(error)) => unreachable(server, &error),
                 Err(_) => unreachable(server, &"timed out"),
             });
         }
         Err(failure.unwrap_or_else(|| unreachable(server, &"the name has no address")))
+    }
+}
+
+/// The system gives the same local port to connections with different destinations, unless it is
+/// bound first.
+#[derive(Clone, Copy)]
+enum LocalPort {
+    Shared,
+    Exclusive,
+}
+
+impl LocalPort {
+    async fn connect(self, address: SocketAddr) -> io::Result<TcpStream> {
+        let (socket, any) = match address {
+            SocketAddr::V4(_) => (TcpSocket::new_v4()?, Ipv4Addr::UNSPECIFIED.into()),
+            SocketAddr::V6(_) => (TcpSocket::new_v6()?, Ipv6Addr::UNSPECIFIED.into()),
+        };
+        if let LocalPort::Exclusive = self {
+            socket.bind(SocketAddr::new(any, 0))?;
+        }
+        socket.connect(address).await
     }
 }
 
@@ -278,7 +328,7 @@ fn unreachable(server: &Origin, reason: &dyn Display) -> Error {
     Error::Connect(format!("cannot connect to {}: {reason}", authority(&server.host, server.port)))
 }
 
-fn configure(socket: &TcpStream) -> std::io::Result<()> {
+fn configure(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     // Megabytes of unsent data would hide a slow link's progress. Some sandboxes lack the option.
     #[cfg(target_os = "linux")]

@@ -38,6 +38,7 @@ pub(super) const ROW: Protocol = Protocol {
     subprotocols: &[Subprotocol { name: "line", payload: Payload::Bytes }],
     encoding: (LINE, &LineEncoding),
     can_refer: false,
+    relayed_as: None,
     sessions: |config, encodings| {
         let vhost: Arc<str> = config.amqp.default_vhost.as_str().into();
         Arc::new(move |client, now| {
