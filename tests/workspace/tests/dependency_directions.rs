@@ -207,7 +207,23 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-text",
         ],
     ),
-    ("isthmus-relay", &["isthmus-api", "isthmus-broker", "isthmus-front", "isthmus-outbound"]),
+    // The relay reads logins with the codecs of the protocols.
+    (
+        "isthmus-relay",
+        &[
+            "isthmus-amqp091",
+            "isthmus-amqp10",
+            "isthmus-api",
+            "isthmus-broker",
+            "isthmus-contract",
+            "isthmus-front",
+            "isthmus-mqtt",
+            "isthmus-openwire",
+            "isthmus-outbound",
+            "isthmus-stomp",
+            "isthmus-stream",
+        ],
+    ),
     (
         "isthmus-bench",
         &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform", "isthmus-text"],

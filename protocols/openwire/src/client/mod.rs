@@ -7,6 +7,7 @@ mod commands;
 mod events;
 mod jms;
 mod messages;
+mod overheard;
 
 pub use commands::{
     Commands, Consumer, ConsumerOptions, KEEP_ALIVE, Ticket, TransactionStep, Verdict, greet,
@@ -14,6 +15,7 @@ pub use commands::{
 pub use events::{Dispatch, Event, Refusal};
 pub use jms::{Address, Body, JmsMessage};
 pub use messages::{Outgoing, Stored, request_head};
+pub use overheard::WireFormat;
 
 /// The first version in which a message id has a text of its own: ActiveMQ 5.9.
 pub const VERSION_MIN: u8 = 10;

@@ -36,6 +36,10 @@ impl<'a> Checked<'a> {
         Reader(self.0.strip_prefix(&[LONG])?).i64().ok()
     }
 
+    pub(crate) fn is_true(self) -> bool {
+        matches!(self.decode(), Typed::Bool(true))
+    }
+
     pub(crate) fn text(self) -> Option<Text<'a>> {
         Reader(self.0.strip_prefix(&[STRING])?).utf().ok()
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use isthmus_api::migrations::cutover::{RelayProtocol, RelayRoute};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
 use crate::upstream::{Dialled, is_loopback};
-use crate::{Relay, Upstreams};
+use crate::{Handshake, Relay, Upstreams};
 
 /// How long the old broker may take to read the client's last bytes and close the connection.
 const LAST_BYTES: Duration = Duration::from_secs(1);
@@ -74,7 +74,14 @@ impl Ticket {
         if is_websocket && protocol == RelayProtocol::Stomp {
             stream = Stream::new(WholeFrames::new(stream));
         }
-        Some(self.copy(stream, upstream, closing))
+        let observer = Observer {
+            handshake: Handshake::new(protocol),
+            relay: Arc::clone(&self.relay),
+            protocol,
+            peer,
+            stop: self.stop.clone(),
+        };
+        Some(self.copy(stream, upstream, Box::new(observer), closing))
     }
 
     fn stopped(&self, closing: &Closing) -> impl Future<Output = ()> + use<> {
@@ -162,10 +169,12 @@ impl Ticket {
         mut self,
         mut stream: Stream,
         mut upstream: isthmus_outbound::Stream,
+        observer: Box<Observer>,
         closing: Closing,
     ) {
         let is_stopped = AtomicBool::new(false);
-        let mut client = Tap { stream: &mut stream, is_stopped: &is_stopped };
+        let mut client =
+            Tap { stream: &mut stream, is_stopped: &is_stopped, observer: Some(observer) };
         // A stalled client is the old broker's to close.
         let mut copying = pin!(relay(&mut client, &mut upstream, || true));
         tokio::select! {
@@ -193,10 +202,20 @@ impl Drop for Ticket {
     }
 }
 
+/// What a connection needs only until the old broker has responded to its login.
+struct Observer {
+    handshake: Handshake,
+    relay: Arc<Relay>,
+    protocol: RelayProtocol,
+    peer: Peer,
+    stop: Closing,
+}
+
 /// A client's stream, whose input ends when the relay stops.
 struct Tap<'a> {
     stream: &'a mut Stream,
     is_stopped: &'a AtomicBool,
+    observer: Option<Box<Observer>>,
 }
 
 impl AsyncRead for Tap<'_> {
@@ -208,7 +227,12 @@ impl AsyncRead for Tap<'_> {
         if self.is_stopped.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        if let Some(observer) = &mut self.observer {
+            observer.handshake.client_sent(&buf.filled()[before..]);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -218,7 +242,15 @@ impl AsyncWrite for Tap<'_> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        if let Some(observer) = &mut self.observer
+            && let Some(outcome) = observer.handshake.broker_sent(&bytes[..written])
+            && let Some(observer) = self.observer.take()
+        {
+            let Observer { relay, protocol, peer, stop, .. } = *observer;
+            relay.logins.add(protocol, peer, outcome, &stop);
+        }
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

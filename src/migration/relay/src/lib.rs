@@ -16,7 +16,7 @@ use isthmus_api::migrations::cutover::{RelayProtocol, RelayRoute};
 use isthmus_outbound::Connector;
 
 pub use connection::{Client, Ticket};
-pub use logins::RelayedLogin;
+pub use logins::{Handshake, LoginPath, OpenSession, Outcome, RelayedLogin};
 pub use relay::{Admitted, Decision, Relay};
 pub use sockets::RelayedSocket;
 pub use upstream::{Probe, probe};

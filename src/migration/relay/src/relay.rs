@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::logins::{LoginPath, Logins};
 use crate::sockets::Sockets;
 use crate::upstream::Rotation;
 use crate::{Admission, Gate, OwnClient, RelayedLogin, RelayedSocket, Ticket};
@@ -31,6 +32,7 @@ pub struct Relay {
     /// See [`Admitted`].
     admitting: RwLock<()>,
     pub(crate) state: Mutex<State>,
+    pub(crate) logins: Logins,
     /// Wakes the clients that are held.
     released: Notify,
     pub(crate) all_ended: Notify,
@@ -65,8 +67,9 @@ pub enum Decision {
 
 impl Relay {
     /// Serves everything here until it has a gate. [`Relay::follow_gate`] must be running.
-    pub fn new(broker: Broker) -> Relay {
+    pub fn new(broker: Broker, login_path: LoginPath) -> Relay {
         Relay {
+            logins: Logins::new(broker.clone(), login_path),
             broker,
             gate: OnceLock::new(),
             admitting: RwLock::default(),
@@ -146,6 +149,10 @@ impl Relay {
             if !is_leader || !matches!(admission, Admission::Hold) {
                 self.released.notify_waiters();
             }
+            // A cutover that is refused returns to relaying, so a pause keeps the logins.
+            if !is_leader || matches!(admission, Admission::Serve) {
+                self.logins.forget();
+            }
             // A standby with outdated settings may have admitted a client, whose login would succeed
             // once this node leads.
             if !(has_led && is_leader) && !matches!(admission, Admission::Serve) {
@@ -185,7 +192,7 @@ impl Relay {
 
     /// One for each protocol, user and virtual host that was relayed in this term.
     pub async fn logins(&self) -> Vec<RelayedLogin> {
-        Vec::new()
+        self.logins.check_all().await
     }
 
     /// The clients that this broker serves itself, whether they have logged in or not.

@@ -14,8 +14,9 @@ use isthmus_aws::Endpoint;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{CopyFlag, Refusal, RefusalKind};
 use isthmus_contract::Shortage;
+use isthmus_contract::model::Time;
 use isthmus_definitions::objects::parameter;
-use isthmus_relay::Relay;
+use isthmus_relay::{LoginPath, Relay};
 use tokio::net::TcpStream;
 
 pub(crate) use start::{BrokerError, log_options, open_storage};
@@ -98,7 +99,18 @@ impl Broker {
         let aws = crate::aws::endpoint(&config, &broker, &users, sns, firehose);
         let stream = Arc::new(config.stream.clone());
         let mesh_name = config.mesh.settings().map(|mesh| mesh.name.into());
-        let relay = Arc::new(Relay::new(broker.clone()));
+        let template_vhosts = Arc::new(config.auth.certificate_templates.vhosts());
+        let login_path = LoginPath {
+            open_session: unconnected_sessions(&broker, &protocols, &template_vhosts),
+            // The management API's view of the backends counts no failures.
+            authenticate: Arc::new(
+                users
+                    .logins
+                    .for_management()
+                    .with_anonymous_fallback(config.auth.anonymous_fallback),
+            ),
+        };
+        let relay = Arc::new(Relay::new(broker.clone(), login_path));
         Ok(Self {
             broker,
             protocols,
@@ -109,7 +121,7 @@ impl Broker {
             aws,
             relay,
             mesh_name,
-            template_vhosts: Arc::new(config.auth.certificate_templates.vhosts()),
+            template_vhosts,
         })
     }
 
@@ -163,9 +175,6 @@ impl Broker {
             tracing::error!(%error, "closing a connection: cannot get random numbers from the system");
             return Next::END;
         }
-        let (address, is_tls) = (peer.address.ip(), peer.tls.is_some());
-        let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
-        let (allows_anonymous, stomp_dialect) = (peer.anonymous_user.is_some(), peer.stomp_dialect);
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
         if let Some(leader) = elsewhere
             && !protocol.row.can_refer
@@ -179,28 +188,22 @@ impl Broker {
             return Next::END;
         }
         let vhosts = self.broker.vhost_names();
-        let default_vhost = peer.template().and_then(|it| self.template_vhosts.get(it)).cloned();
+        let (client_peer, template_vhosts) = (peer.clone(), Arc::clone(&self.template_vhosts));
         let open_session = Arc::clone(&protocol.open_session);
         let cluster_name = self.cluster_name();
         let env = self.broker.environment();
-        let session = move |id, now: isthmus_contract::model::Time| {
+        let session = move |id, now: Time| {
             let client = NewClient {
                 id,
                 name_secret: u128::from_le_bytes(random[0]),
                 nonce: u128::from_le_bytes(random[1]) as u64,
                 unix_ms_at_zero: env.now_ms().cast_signed() - now.as_millis().cast_signed(),
-                address,
                 advertised: &advertised,
                 cluster_name: cluster_name.as_ref(),
-                is_tls,
-                has_certificate,
-                allows_anonymous,
-                stomp_dialect,
-                vhosts: &vhosts,
-                default_vhost: default_vhost.as_ref(),
                 handshake_timeout,
                 subprotocol,
                 refer_to: elsewhere,
+                ..NewClient::of(&client_peer, &vhosts, &template_vhosts)
             };
             open_session(client, now)
         };
@@ -223,4 +226,19 @@ impl Broker {
             tracing::error!(%error, "closing the log failed; the next start recovers from it");
         }
     }
+}
+
+/// Makes the sessions to which the relay replays logins.
+fn unconnected_sessions(
+    broker: &isthmus_broker::Broker,
+    protocols: &Arc<[Served]>,
+    template_vhosts: &Arc<BTreeMap<Arc<str>, Arc<str>>>,
+) -> isthmus_relay::OpenSession {
+    let (broker, protocols) = (broker.clone(), Arc::clone(protocols));
+    let template_vhosts = Arc::clone(template_vhosts);
+    Box::new(move |protocol, peer| {
+        let served = protocols.iter().find(|it| it.row.relayed_as == Some(protocol))?;
+        let vhosts = broker.vhost_names();
+        Some((served.open_session)(NewClient::of(peer, &vhosts, &template_vhosts), Time(0)))
+    })
 }

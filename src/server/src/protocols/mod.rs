@@ -13,7 +13,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use isthmus_api::migrations::cutover::RelayProtocol;
 use isthmus_aws::{AwsEncoding, KinesisEncoding};
-use isthmus_broker::StompDialect;
-use isthmus_contract::Session;
+use isthmus_broker::{Peer, StompDialect};
 use isthmus_contract::model::{Encoding, EncodingId, Encodings, SessionId, Time};
+use isthmus_contract::{HANDSHAKE_GRACE, Session};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::upgrade::Subprotocol;
 
@@ -148,6 +148,34 @@ pub(crate) struct NewClient<'a> {
     /// This node refuses clients: the session tells its client to connect to the node with this
     /// number in `cluster.nodes`, and closes.
     pub(crate) refer_to: Option<u16>,
+}
+
+impl<'a> NewClient<'a> {
+    /// Has what decides how `peer` logs in, and placeholders for the rest.
+    pub(crate) fn of(
+        peer: &Peer,
+        vhosts: &'a Arc<BTreeSet<Arc<str>>>,
+        template_vhosts: &'a BTreeMap<Arc<str>, Arc<str>>,
+    ) -> NewClient<'a> {
+        NewClient {
+            id: SessionId(0),
+            name_secret: 0,
+            nonce: 0,
+            unix_ms_at_zero: 0,
+            address: peer.address.ip(),
+            advertised: "",
+            cluster_name: None,
+            is_tls: peer.tls.is_some(),
+            has_certificate: peer.certificate().is_some(),
+            allows_anonymous: peer.anonymous_user.is_some(),
+            stomp_dialect: peer.stomp_dialect,
+            vhosts,
+            default_vhost: peer.template().and_then(|it| template_vhosts.get(it)),
+            handshake_timeout: HANDSHAKE_GRACE,
+            subprotocol: None,
+            refer_to: None,
+        }
+    }
 }
 
 /// A table of protocols.
