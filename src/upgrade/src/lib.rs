@@ -10,6 +10,7 @@ mod delivery_streams;
 mod document;
 mod flags;
 mod losses;
+mod migration;
 mod mqtt_queues;
 mod notice;
 mod policies;

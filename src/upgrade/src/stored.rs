@@ -9,7 +9,7 @@ use isthmus_model::{
 };
 
 use crate::conversion::Origin;
-use crate::{Conversion, Flag, Notice, bridges, losses};
+use crate::{Conversion, Flag, Notice, bridges, losses, migration};
 
 /// The setting with which releases 0.3 to 0.5 remember to enable the flags of a new cluster.
 const NEW_DATA: &str = "data.new";
@@ -50,6 +50,7 @@ impl Upgrade {
             upgrade.facts = conversion.attribute_facts(ledger);
             conversion.changes().for_each(|(key, value)| upgrade.set(key, Some(Arc::clone(value))));
             upgrade.facts.extend(losses::convert(ledger));
+            upgrade.facts.extend(migration::convert(ledger));
             upgrade.notices = conversion.notices().to_vec();
         }
         if keeps_format_6 {
@@ -121,6 +122,9 @@ impl Conversion {
             }
         }
         conversion.run();
+        if let Some(notice) = migration::notice(ledger) {
+            conversion.notify(notice);
+        }
         conversion
     }
 }

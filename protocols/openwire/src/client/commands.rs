@@ -20,6 +20,9 @@ const PREVIOUS_ID: &str = "x-isthmus-message-id";
 const SESSION: i64 = 1;
 const PRODUCER: i64 = 1;
 
+/// The type of the `TransactionInfo` that lists prepared transactions.
+const RECOVER: u8 = 5;
+
 /// A step of a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionStep {
@@ -349,6 +352,15 @@ impl Commands {
             this.put_connection(out);
             this.put_transaction(out, Some(number));
             out.push(step as u8);
+        })
+    }
+
+    /// Asks for the prepared XA transactions of all clients.
+    pub fn recover(&mut self, out: &mut Vec<u8>) -> i32 {
+        self.command(out, types::TRANSACTION_INFO, true, |this, out| {
+            this.put_connection(out);
+            this.put_transaction(out, None);
+            out.push(RECOVER);
         })
     }
 

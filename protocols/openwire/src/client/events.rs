@@ -14,6 +14,8 @@ pub enum Event<'a> {
     Greeting(u8),
     /// The response to the command with this id.
     Response(i32, Result<(), Refusal>),
+    /// The response to the command with this id is a list of so many items.
+    List(i32, usize),
     /// An error that belongs to no response.
     Error(Refusal),
     /// A message for a consumer.
@@ -76,6 +78,10 @@ impl<'a> Event<'a> {
         Ok(match kind {
             types::RESPONSE => Event::Response(r.i32()?, Ok(())),
             types::EXCEPTION_RESPONSE => Event::Response(r.i32()?, Err(refusal(r)?)),
+            types::DATA_ARRAY_RESPONSE => {
+                let id = r.i32()?;
+                Event::List(id, if r.bool()? { u16::from_be_bytes(r.array()?).into() } else { 0 })
+            }
             types::CONNECTION_ERROR => Event::Error(refusal(r)?),
             types::MESSAGE_DISPATCH => {
                 let consumer =

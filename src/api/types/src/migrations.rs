@@ -38,6 +38,9 @@ pub struct StartMoves {
     /// Move nothing yet, and forward to the old broker until each move is resumed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub prepare: bool,
+    /// Also start a move that would lose, duplicate or reorder messages.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// Set by the route that changes nothing.
     #[serde(skip)]
     pub preview: bool,

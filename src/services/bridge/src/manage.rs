@@ -1,5 +1,6 @@
 //! What operators do to bridges. Callers have checked that the user may manage the virtual host.
 
+use std::collections::{BTreeMap, HashSet};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
-use crate::definition::{Input, Output};
+use crate::definition::{Definition, Input, Output, migration};
 use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
@@ -74,6 +75,15 @@ impl FromStr for Action {
 
 fn not_found(Key { vhost, name }: &Key) -> CommandError {
     CommandError::NotFound(format!("no bridge '{name}' in vhost '{vhost}'"))
+}
+
+/// The queue of a move's bridge that has the same name at both ends.
+fn moved_queue(definition: &Value) -> Option<&str> {
+    let Value::Map(keys) = definition else { return None };
+    let name = keys.get(migration::NAME)?.as_str()?;
+    let has_name = |key: &&str| keys.get(key).and_then(Value::as_str) == Some(name);
+    let ends = [["src-queue", "src-address"], ["dest-queue", "dest-address"]];
+    ends.iter().all(|end| end.iter().any(has_name)).then_some(name)
 }
 
 /// A new running bridge of `user`, who cannot read its secrets.
@@ -144,7 +154,7 @@ impl Bridges {
             if let Some(old) = old.filter(is_replaced) {
                 self.note_replaced(key, old);
             }
-            self.reconcile(restarts.then_some(key));
+            self.reconcile_only(Some(std::slice::from_ref(key)), restarts.then_some(key));
             Ok(existed)
         })
     }
@@ -297,22 +307,35 @@ impl Bridges {
             },
         };
         let cx = self.checked(key, &plan, "").await?;
-        let mut others = self.shared.plans();
         // Each move must be able to go back.
         let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);
-        if others.remove(key).is_none() && others.len() >= BRIDGES_MAX && !is_rollback {
+        let is_new = self.shared.plan(key).is_none();
+        if is_new && !is_rollback && self.shared.bridge_count() >= BRIDGES_MAX {
             return Err(CommandError::Limit(format!("a broker has at most {BRIDGES_MAX} bridges")));
         }
-        let moving = others
-            .iter()
-            .filter(|(_, other)| plan.mode.moves_messages() && other.mode.moves_messages());
-        let read = |(key, other): (&Key, &Plan)| {
-            self.shared.config.read(&key.vhost, &key.name, &other.value).ok()
-        };
-        cx.definition
-            .check_loop(&moving.filter_map(read).collect::<Vec<_>>())
-            .map_err(CommandError::Invalid)?;
+        if plan.mode.moves_messages() {
+            let others = self.possible_loop(key, &cx.definition);
+            cx.definition.check_loop(&others).map_err(CommandError::Invalid)?;
+        }
         Ok(Some(plan))
+    }
+
+    /// The running bridges that could form a loop with `new`. The move of a queue keeps its name, so
+    /// it is read only if another bridge names that queue.
+    fn possible_loop(&self, key: &Key, new: &Definition) -> Vec<Definition> {
+        let read = |plans: BTreeMap<Key, Plan>| -> Vec<Definition> {
+            let moving = plans.iter().filter(|it| it.0 != key && it.1.mode.moves_messages());
+            let config = &self.shared.config;
+            moving
+                .filter_map(|(key, it)| config.read(&key.vhost, &key.name, &it.value).ok())
+                .collect()
+        };
+        let mut others = read(self.shared.plans_except(|value| moved_queue(value).is_some()));
+        let ends = others.iter().chain([new]).filter_map(Definition::queues).flatten();
+        let named: HashSet<String> = ends.map(|(_, queue)| queue).collect();
+        let is_skipped = |value: &Value| moved_queue(value).is_none_or(|it| !named.contains(it));
+        others.extend(read(self.shared.plans_except(is_skipped)));
+        others
     }
 
     /// Checks `plan`, and the permissions of those who will act at its local ends.

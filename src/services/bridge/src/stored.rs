@@ -244,13 +244,29 @@ impl Shared {
 
     /// All bridges.
     pub(crate) fn plans(&self) -> BTreeMap<Key, Plan> {
+        self.plans_except(|_| false)
+    }
+
+    /// How many bridges there are.
+    pub(crate) fn bridge_count(&self) -> usize {
+        let configured = self.config.bridges.iter();
+        let own =
+            configured.filter(|it| !self.has_parameter(&Key::new(&it.vhost, &it.name))).count();
+        own + parameters(&self.broker.settings().borrow()).count()
+    }
+
+    /// All bridges, without the parameters whose definition `is_skipped`. Those are not decrypted.
+    pub(crate) fn plans_except(&self, is_skipped: impl Fn(&Value) -> bool) -> BTreeMap<Key, Plan> {
         let settings = self.broker.settings().borrow().clone();
-        let stored = settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, _)| {
-            match key.component_and_name()? {
-                (COMPONENT, name) => Some(Key::new(&key.vhost, name)),
+        let stored =
+            settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| match key
+                .component_and_name()?
+            {
+                (COMPONENT, name) if !table.get(VALUE).is_some_and(&is_skipped) => {
+                    Some(Key::new(&key.vhost, name))
+                }
                 _ => None,
-            }
-        });
+            });
         let configured = self.config.bridges.iter().map(|each| Key::new(&each.vhost, &each.name));
         stored.chain(configured).filter_map(|key| self.plan(&key).map(|plan| (key, plan))).collect()
     }

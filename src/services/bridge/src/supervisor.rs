@@ -87,6 +87,14 @@ impl Slot {
     }
 }
 
+/// Removes `only` these entries, or else all.
+fn take_entries<T>(all: &mut BTreeMap<Key, T>, only: Option<&[Key]>) -> BTreeMap<Key, T> {
+    match only {
+        Some(keys) => keys.iter().filter_map(|key| all.remove_entry(key)).collect(),
+        None => std::mem::take(all),
+    }
+}
+
 /// Reconciles the workers with the definitions during a term, and ends them after it.
 struct Supervisor(Arc<Bridges>);
 
@@ -102,9 +110,11 @@ impl LeaderService for Supervisor {
             checkpoint::remove_orphans(&self.0.shared).await.ok();
             let mut swept_at = Instant::now();
             loop {
-                self.0.reconcile(None);
+                let began = Instant::now();
+                self.0.reconcile();
                 // If this fails, the next round tries again.
                 self.0.review_topic_moves().await.ok();
+                let took = began.elapsed();
                 if swept_at.elapsed() >= SWEEP_INTERVAL {
                     late_ids::remove_expired(&self.0.shared).await.ok();
                     swept_at = Instant::now();
@@ -114,14 +124,15 @@ impl LeaderService for Supervisor {
                 if matches!(changed.await, Ok(Err(_))) {
                     return;
                 }
-                // An import changes thousands of settings in a row.
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                // An import changes thousands of settings in a row, and each round reads all bridges.
+                let pause = (took * 10).clamp(Duration::from_millis(20), Duration::from_secs(1));
+                tokio::time::sleep(pause).await;
             }
         })
     }
 
     fn step_down(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.0.reconcile(None) })
+        Box::pin(async { self.0.reconcile() })
     }
 }
 
@@ -200,22 +211,30 @@ impl Bridges {
         self.replaced.lock().entry(key.clone()).or_insert(old);
     }
 
-    /// Starts and stops workers until they match the definitions. `restarted` gets a new one anyway.
-    pub(crate) fn reconcile(&self, restarted: Option<&Key>) {
+    /// Starts and stops workers until they match the definitions.
+    pub(crate) fn reconcile(&self) {
+        self.reconcile_only(None, None);
+    }
+
+    /// The same for `only` these bridges, if any are given. `restarted` gets a new worker anyway.
+    pub(crate) fn reconcile_only(&self, only: Option<&[Key]>, restarted: Option<&Key>) {
         let mut slots = self.slots.lock();
         let Some(slots) = slots.as_mut() else { return };
-        let mut before = std::mem::take(slots);
+        let mut before = take_entries(slots, only);
         // The management API calls this too, so it cannot rely on the runner having caught up.
         let serves = self.serves.get().is_some_and(|serves| *serves.borrow());
         if !serves || !*self.shared.broker.leads().borrow() {
             return;
         }
-        for (key, plan) in std::mem::take(&mut *self.replaced.lock()) {
+        for (key, plan) in take_entries(&mut self.replaced.lock(), only) {
             let meter = Arc::new(Meter::new(self.shared.env.clone()));
             let (plan, stop, task) = (Some(plan), watch::Sender::new(true), JoinSet::new());
             before.entry(key).or_insert(Slot { plan, trust: None, meter, stop, task });
         }
-        for (key, mut plan) in self.shared.plans() {
+        let plan_of = |key: &Key| Some((key.clone(), self.shared.plan(key)?));
+        let plans = only
+            .map_or_else(|| self.shared.plans(), |keys| keys.iter().filter_map(plan_of).collect());
+        for (key, mut plan) in plans {
             if self.shared.is_paused_by_restore(&plan) && plan.mode.moves_messages() {
                 plan.mode = Mode::Paused;
             }
@@ -295,12 +314,21 @@ impl Bridges {
 
     /// Every bridge with its statistics. None where this node does not lead.
     pub(crate) fn running(&self) -> Vec<(Key, Plan, Arc<Meter>)> {
-        self.reconcile(None);
+        self.running_only(None)
+    }
+
+    /// The same for `only` these bridges, if any are given.
+    pub(crate) fn running_only(&self, only: Option<&[Key]>) -> Vec<(Key, Plan, Arc<Meter>)> {
+        self.reconcile_only(only, None);
         let slots = self.slots.lock();
+        let Some(slots) = slots.as_ref() else { return Vec::new() };
         let each = |(key, slot): (&Key, &Slot)| {
             Some((key.clone(), slot.plan.clone()?, Arc::clone(&slot.meter)))
         };
-        slots.iter().flatten().filter_map(each).collect()
+        match only {
+            Some(keys) => keys.iter().filter_map(|key| each(slots.get_key_value(key)?)).collect(),
+            None => slots.iter().filter_map(each).collect(),
+        }
     }
 
     /// What `look` finds in each bridge, without waiting for changes that are not applied yet.

@@ -79,8 +79,8 @@ pub(super) struct MoveArgs {
     /// Another key for the bridges, such as aws-credentials=instance
     #[arg(long, value_name = "KEY=VALUE", requires = "remote")]
     option: Vec<String>,
-    /// Turn a rollback around even if it is failing; duplicates may then lack their marker
-    #[arg(long, conflicts_with = "from")]
+    /// Also if that would lose, duplicate or reorder messages, or a rollback is failing
+    #[arg(long)]
     force: bool,
     /// Return at once, instead of waiting for the backlog
     #[arg(long)]
@@ -91,7 +91,7 @@ pub(super) struct MoveArgs {
 pub(super) struct RollbackArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// Also while the move is failing or paused; duplicates may then lack their marker
+    /// Also if that would lose, duplicate or reorder messages, or the move is failing or paused
     #[arg(long)]
     force: bool,
     /// Return at once, instead of waiting for the backlog
@@ -154,6 +154,7 @@ impl MoveArgs {
             names: self.chosen.names.clone(),
             all: self.chosen.all,
             prepare: false,
+            force: self.force,
             preview: false,
             subscriptions: subscriptions.collect(),
             owner: self.owner.clone(),

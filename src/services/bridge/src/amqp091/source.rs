@@ -222,7 +222,7 @@ impl AmqpSource {
             let headers = delivery.redelivered.then(|| to_neutral(&delivery.head).headers);
             let returns = deliveries::returns(|name| headers.as_ref()?.get(name)?.as_i64());
             self.cx.meter.deliveries.lock().receive(returns);
-            if returns > 0 {
+            if returns.is_returned {
                 self.returned.insert(self.last_tag);
                 self.confirms_progress = false;
             }

@@ -11,6 +11,7 @@ use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
+use super::hazards::Turn;
 use super::{Kind, Leg, Move, bridge_name, names, subscribers, tally, topics};
 use crate::context::Context;
 use crate::definition::openwire::MESSAGE_IDS;
@@ -59,6 +60,11 @@ impl Bridges {
             let acting = Acting { bridges: self, user, operator, vhost };
             let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
             let found = acting.find(name).ok_or_else(missing)?;
+            match action {
+                "rollback" if !is_forced => acting.refuse_harm(&found, Turn::Back).await?,
+                "resume" if !is_forced => acting.refuse_harm(&found, Turn::Forward).await?,
+                _ => {}
+            }
             match action {
                 "rollback" => acting.roll_back(&found, is_forced).await,
                 "resume" => acting.forward(name, None, is_forced).await,

@@ -137,7 +137,9 @@ impl Bridges {
     fn moves(&self, vhost: Option<&str>, name: Option<&str>) -> Vec<Move> {
         let bridges = name.map(|name| [false, true].map(|is_back| bridge_name(name, is_back)));
         let (mut moves, mut backs) = (Vec::new(), BTreeMap::new());
-        for (key, plan, meter) in self.running() {
+        let keys = vhost.zip(bridges.as_ref());
+        let keys = keys.map(|(vhost, names)| names.each_ref().map(|name| Key::new(vhost, name)));
+        for (key, plan, meter) in self.running_only(keys.as_ref().map(|it| &it[..])) {
             if vhost.is_some_and(|vhost| *vhost != *key.vhost)
                 || bridges.as_ref().is_some_and(|names| !names.iter().any(|it| **it == *key.name))
             {

@@ -1,9 +1,8 @@
 //! Starts moves.
 
+mod checks;
 mod prepare;
 mod results;
-
-use std::collections::HashSet;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
@@ -20,6 +19,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::actions::Acting;
 use super::definitions::{Protocol, add, with_password};
+use super::hazards::Layout;
 use super::survey::{self, ADVISORY_PREFIX, Product, Survey};
 use super::{Move, names, topics};
 use crate::context::check_access;
@@ -89,27 +89,15 @@ impl Bridges {
             if let Some(url) = &request.to {
                 return acting.start_to_sqs(&request, url).await;
             }
-            if request.preview {
-                return acting.start(request, false).await;
-            }
-            let exclusive = self.exclusive().await;
-            let results = acting.start(request, false).await?;
-            let started = results.iter().filter(|it| it.error.is_none() && it.skipped.is_none());
-            let started: HashSet<&str> = started.map(|it| it.name.as_str()).collect();
-            let mut moves = self.moves(Some(vhost), None);
-            moves.retain(|each| started.contains(each.name.as_str()));
-            exclusive.set_manual(operator, &moves, true).await?;
-            Ok(results)
+            acting.start(request).await
         })
     }
 }
 
 impl Acting<'_> {
-    /// If the moves are followed, they are only defined, and the connection was tested before.
     pub(super) async fn start(
         self,
         mut request: StartMoves,
-        is_followed: bool,
     ) -> Result<Vec<StartMoveResult>, CommandError> {
         let (bridges, vhost) = (self.bridges, self.vhost);
         let shared = &bridges.shared;
@@ -130,8 +118,10 @@ impl Acting<'_> {
         let terms = terms.map_err(invalid)?;
         let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
         let starting = Starting { acting: self, request: &request, protocol, survey, client };
-        let (mut results, mut is_tested) = (Vec::new(), is_followed);
-        for name in starting.chosen(starting.names()?) {
+        let (names, layout) = (starting.chosen(starting.names()?), Layout::of(shared).await?);
+        starting.check_room(&names).await?;
+        let (mut results, mut is_tested) = (Vec::new(), false);
+        for name in names {
             if let Some(reason) = starting.why_not_prepared(&name).await {
                 results.push(starting.skipped(&name, reason));
                 continue;
@@ -148,18 +138,22 @@ impl Acting<'_> {
             let mut outcome = starting.result(&name);
             let result = async {
                 let keys = starting.complete(result?, &terms, &mut outcome).await?;
-                match outcome.skipped.is_some() {
-                    true => Ok(()),
-                    false if request.preview => starting.acting.validate(&name, &keys).map(drop),
-                    false if is_followed => starting.acting.enlist(&name, keys).await,
-                    false if request.prepare => starting.acting.prepare(&name, keys).await,
-                    false => starting.acting.forward(&name, Some(keys), false).await,
+                if outcome.skipped.is_some() {
+                    return Ok(());
+                }
+                starting.refuse_harm(&name, &keys, &layout, &terms).await?;
+                if request.preview {
+                    starting.acting.validate(&name, &keys).map(drop)
+                } else if request.prepare {
+                    starting.acting.prepare(&name, keys).await
+                } else {
+                    starting.acting.forward(&name, Some(keys), request.force).await
                 }
             };
             let error = result.await.err().map(|error| error.to_string());
             results.push(StartMoveResult { error, ..outcome });
         }
-        results.extend(starting.omitted_queues());
+        results.extend(starting.omitted_queues(&terms));
         Ok(results)
     }
 }
@@ -307,7 +301,7 @@ impl Starting<'_> {
         }
     }
 
-    async fn subscription_ends(&self, client_id: &str) -> Result<Json, CommandError> {
+    pub(super) async fn subscription_ends(&self, client_id: &str) -> Result<Json, CommandError> {
         // What the old broker reports is exact, and a wrong selector would discard the backlog.
         let known = self.survey.map_or(&self.request.subscriptions, |it| &it.subscriptions);
         let mut entries = Vec::new();

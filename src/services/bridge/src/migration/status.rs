@@ -8,15 +8,15 @@ use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{
     MoveDirection, MoveState, MoveStatus, MoveTotals, OldClient, OldClientRole,
 };
-use isthmus_broker::Unrestricted;
+use isthmus_broker::{Topology, Unrestricted};
 use isthmus_contract::jms::binding_key;
 use tokio::time::Instant;
 
 use super::compare::Summary;
-use super::survey::{self, Product, Survey, Surveyed};
+use super::survey::{self, Counter, Product, Survey, Surveyed};
 use super::tally::Tally;
-use super::{Kind, Leg, Move, bridge_name, follow, hazards, names, topics, warnings};
-use crate::definition::Uri;
+use super::{Kind, Leg, Move, bridge_name, follow, names, topics, warnings};
+use crate::definition::{Input, Uri};
 use crate::end::Failure;
 use crate::local::scheduled::{may_arrive, may_get_retries};
 use crate::meter::{State, Stats};
@@ -133,14 +133,14 @@ impl Move {
     }
 
     /// The warnings that it shares with those of `all` from the same old broker.
-    fn warnings(&self, all: &[Move], surveyed: &Surveyed) -> Vec<String> {
+    fn warnings(&self, all: &[Move], surveyed: &Surveyed, here: Option<&Topology>) -> Vec<String> {
         let Ok(survey) = &**surveyed else { return Vec::new() };
         let Leg { key, definition, .. } = &self.forward;
         let related = all.iter().filter(|Move { forward, .. }| {
             forward.key.vhost == key.vhost
                 && forward.definition.shown("src-uri") == definition.shown("src-uri")
         });
-        warnings::of(&related.collect::<Vec<_>>(), survey)
+        warnings::of(&related.collect::<Vec<_>>(), survey, here)
     }
 
     fn failure(&self) -> Option<Failure> {
@@ -163,8 +163,8 @@ impl Move {
             (false, false) => MoveState::Moving,
         };
         let stats = self.rollback().unwrap_or(&self.forward).stats();
-        let clients = survey.map(|survey| self.clients(survey));
-        let publishers = survey.map(|survey| &survey.publishers[..]);
+        let clients = survey.filter(|it| !it.lacks_clients).map(|it| self.clients(it));
+        let publishers = survey.and_then(|survey| survey.publishers.as_deref());
         MoveStatus {
             vhost: self.forward.key.vhost.to_string(),
             name: self.name.clone(),
@@ -201,8 +201,7 @@ impl Bridges {
         Box::pin(async move {
             let (mut all, mut surveys) = (Vec::new(), HashMap::new());
             let moves = self.moves(vhost, None);
-            // They fail only on a node that no longer leads.
-            let policies = hazards::policies(&self.shared).await.unwrap_or_default();
+            // It fails only on a node that no longer leads.
             let topology = follow::topology(&self.shared).await.ok();
             for each in &moves {
                 if let Some(queue) = each.queue_for_sqs() {
@@ -215,7 +214,7 @@ impl Bridges {
                     if !surveys.contains_key(&key) {
                         let made = survey::recent(&self.shared, vhost, uri, product).await;
                         let stranded = self.stranded(vhost, &made).await.unwrap_or_default();
-                        let warnings = each.warnings(&moves, &made);
+                        let warnings = each.warnings(&moves, &made, topology.as_ref());
                         let compared = match (made.is_ok(), self.context_of(&each.forward).await) {
                             (true, Ok(cx)) => Some(self.summary(&cx).await),
                             _ => None,
@@ -235,9 +234,6 @@ impl Bridges {
                     }
                 }
                 status.warnings.extend(warnings::of_mismatch(each));
-                status
-                    .warnings
-                    .extend(each.hazard(&policies).map(|it| format!("{}: {it}", each.name)));
                 let survey = surveyed.and_then(|it| it.made.as_ref().as_ref().ok());
                 match topology.as_ref().map(|it| each.ended_warnings(it, survey)) {
                     Some(ended) if !ended.is_empty() => status.warnings.extend(ended),
@@ -288,6 +284,32 @@ impl Bridges {
             count += queue.ready + queue.taken + queue.delayed;
         }
         Some(count)
+    }
+
+    /// The messages at the old broker. A bridge counts them only now and then, and RabbitMQ's
+    /// statistics are older still.
+    async fn left_now(&self, each: &Move, survey: Option<&Survey>) -> Result<u64, String> {
+        let listed = survey.and_then(|it| it.queues.get(&each.name));
+        let known = each.left(survey).unwrap_or(0);
+        if each.kind() != Kind::Queue
+            || !matches!(each.forward.definition.input, Input::Amqp091(..))
+        {
+            let client_id = each.name.strip_prefix(names::CLIENT);
+            let of_client = survey.zip(client_id).map(|(it, id)| it.backlog_of_client(id));
+            let of_queue = listed.filter(|_| each.kind() == Kind::Queue).and_then(|it| it.messages);
+            return Ok(known.max(of_client.or(of_queue).unwrap_or(0)));
+        }
+        let cx = self.context_of(&each.forward).await.map_err(|error| error.to_string())?;
+        let failed = |failure: Failure| failure.at("counting its messages").text.to_string();
+        let mut counter = Counter::open(&cx, None).await.map_err(failed)?;
+        let counts = counter.count(&each.name).await;
+        counter.close().await;
+        let counts = counts.map_err(failed)?;
+        // The move is one. Another may hold messages, which the count omits.
+        if counts.consumers > 1 {
+            return Err("another consumer still uses the old broker".to_owned());
+        }
+        Ok(counts.ready + each.forward.stats().in_flight + listed.map_or(0, |it| it.delayed))
     }
 
     /// Why messages would be stranded if the move's bridges were deleted now.
@@ -357,17 +379,21 @@ impl Bridges {
             Ok(survey) => survey,
             Err(problem) => return Some(problem.clone()),
         };
-        if let Some(left) = each.left(survey).filter(|left| *left > 0) {
-            return Some(format!("{left} messages are still at the old broker"));
+        if let Some(OldClient { role, name, address, .. }) =
+            survey.and_then(|it| each.clients(it).first().copied())
+        {
+            let (role, address) = (role.name(), address.as_deref().unwrap_or("an unknown address"));
+            return Some(format!("the {role} '{name}' at {address} still uses the old broker"));
+        }
+        match self.left_now(each, survey).await {
+            Ok(0) => {}
+            Ok(left) => return Some(format!("{left} messages are still at the old broker")),
+            Err(problem) => return Some(problem),
         }
         if each.kind() == Kind::Queue && !survey?.queues.contains_key(&each.name) {
             return Some(
                 "the management API does not list its queue; check the management URL (--management)".to_owned(),
             );
-        }
-        if let Some(OldClient { role, name, address, .. }) = each.clients(survey?).first() {
-            let (role, address) = (role.name(), address.as_deref().unwrap_or("an unknown address"));
-            return Some(format!("the {role} '{name}' at {address} still uses the old broker"));
         }
         let (_, Product::RabbitMq(_)) = each.management()? else { return None };
         match self.context_of(&each.forward).await {

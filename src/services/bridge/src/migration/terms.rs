@@ -60,6 +60,9 @@ impl Starting<'_> {
         keys.insert(PROTOCOL.into(), "auto".into());
         keys.extend(terms.delivery_limits.get(name).map(|n| (DELIVERY_LIMIT.into(), (*n).into())));
         keys.extend(more);
+        if keys[PROTOCOL] == "auto" && terms.delaying_returns.contains(name) {
+            return Err(CommandError::Precondition(rabbitmq::delayed_returns_problem()));
+        }
         if is_stream {
             outcome.warning = self.add_stream_port(name, &mut keys, terms).await?;
         }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 
 use isthmus_api::migrations::OldClientRole;
+use isthmus_broker::Topology;
 use isthmus_contract::jms::{binding_key, is_pattern};
 
 use super::compare::Summary;
+use super::subscribers::queues_of;
 use super::survey::permissions::RETRY_WARNING;
 use super::survey::{ADVISORY_PREFIX, Survey};
 use super::{Kind, Leg, Move, names, topics};
@@ -14,7 +16,7 @@ use super::{Kind, Leg, Move, names, topics};
 const NAMES_MAX: usize = 10;
 
 /// The warnings for all `moves` from the surveyed broker into one virtual host.
-pub(super) fn of(moves: &[&Move], survey: &Survey) -> Vec<String> {
+pub(super) fn of(moves: &[&Move], survey: &Survey, topology: Option<&Topology>) -> Vec<String> {
     let going_back = |is_wanted: &dyn Fn(&Move, &Leg) -> bool| {
         let all = moves.iter().filter(|it| it.rollback().is_some_and(|back| is_wanted(it, back)));
         all.map(|it| it.name.clone()).collect::<BTreeSet<_>>()
@@ -24,6 +26,22 @@ pub(super) fn of(moves: &[&Move], survey: &Survey) -> Vec<String> {
     let users = consumers.filter_map(|it| it.user.clone());
     let all = [
         (users.filter(|user| survey.unable_to_retry.contains(user)).collect(), RETRY_WARNING),
+        (
+            paused(moves),
+            "these moves are paused in both directions, so messages stay at the broker where they \
+             are published. `isthmus migrate move NAME` resumes one, and `isthmus migrate rollback \
+             NAME` then turns it around",
+        ),
+        (
+            topology.map(|it| unmoved_subscriptions(moves, survey, it)).unwrap_or_default(),
+            "these durable subscriptions exist here, but their messages at the old broker are not \
+             moved. Run `isthmus migrate move NAME --from URI --management URL`",
+        ),
+        (
+            covered_topics(moves),
+            "the move of a wildcard also brings these topics, so their messages can arrive twice. Run \
+             `isthmus migrate finish NAME --force`",
+        ),
         (
             not_forwarded(moves, survey),
             "consumers at the old broker do not receive what is published here. `isthmus migrate \
@@ -75,6 +93,39 @@ pub(super) fn of_retries(each: &Move, compared: &Summary) -> Option<String> {
 pub(super) fn listed(names: BTreeSet<String>) -> String {
     let more = (names.len() > NAMES_MAX).then(|| format!("and {} more", names.len() - NAMES_MAX));
     names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+/// The rollback of a stream, of subscriptions or of scheduled messages is a pause, too.
+fn paused(moves: &[&Move]) -> BTreeSet<String> {
+    let all = moves.iter().filter(|it| !it.forward.is_running() && it.rollback().is_none());
+    let has_two_ways = |it: &&&Move| matches!(it.kind(), Kind::Queue | Kind::Topic);
+    all.filter(has_two_ways).map(|it| it.name.clone()).collect()
+}
+
+/// The client ids without a running move whose subscriptions have messages at the old broker, and a
+/// queue here.
+fn unmoved_subscriptions(moves: &[&Move], survey: &Survey, here: &Topology) -> BTreeSet<String> {
+    let Some(vhost) = moves.first().map(|it| &it.forward.key.vhost) else { return BTreeSet::new() };
+    let at_both = survey.subscriptions.iter().filter(|old| {
+        old.messages > 0 && queues_of(old).iter().flatten().any(|it| here.queue(vhost, it).is_ok())
+    });
+    let mut all: BTreeSet<_> =
+        at_both.map(|it| format!("{}{}", names::CLIENT, it.client_id)).collect();
+    for each in moves.iter().filter(|it| it.forward.is_running()) {
+        all.remove(&each.name);
+    }
+    all
+}
+
+/// Only a migration of release 0.5 can have left such moves.
+fn covered_topics(moves: &[&Move]) -> BTreeSet<String> {
+    let running = moves.iter().filter(|it| it.kind() == Kind::Topic && it.forward.is_running());
+    let all: Vec<_> = running.filter_map(|it| Some((&it.name, it.topics().pop()?))).collect();
+    let wildcards: Vec<_> =
+        all.iter().map(|it| &it.1).filter(|it| it.contains(['*', '#'])).collect();
+    let is_covered =
+        |key: &String| wildcards.iter().any(|it| *it != key && topics::covers(it, key));
+    all.iter().filter(|it| is_covered(&it.1)).map(|it| it.0.clone()).collect()
 }
 
 /// The queues, streams and topics that are consumed at the old broker, and have no bridge to it.

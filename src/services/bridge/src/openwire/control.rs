@@ -1,6 +1,7 @@
 //! A connection that carries no messages.
 
 use isthmus_contract::jms::{Kind, is_pattern};
+use isthmus_openwire::client::Commands;
 
 use super::Connection;
 use crate::context::Context;
@@ -19,6 +20,12 @@ impl Control {
             return Err(Failure::refused("ActiveMQ would not read its name as that of one queue"));
         }
         self.0.call(|it, out| it.create_destination(out, Kind::Queue, name)).await
+    }
+
+    /// How many XA transactions wait for their coordinator. No queue counts their messages.
+    pub(crate) async fn prepared_transactions(&mut self) -> Result<usize, Failure> {
+        let count = self.0.call_for_list(Commands::recover).await?;
+        count.ok_or_else(|| Failure::refused("the server does not list its XA transactions"))
     }
 
     pub(crate) async fn close(self) -> Result<(), Failure> {

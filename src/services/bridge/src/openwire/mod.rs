@@ -160,14 +160,24 @@ impl Connection {
         &mut self,
         write: impl FnOnce(&mut Commands, &mut Vec<u8>) -> i32,
     ) -> Result<(), Failure> {
+        self.call_for_list(write).await.map(drop)
+    }
+
+    /// The same, and returns the length of the response if that is a list.
+    async fn call_for_list(
+        &mut self,
+        write: impl FnOnce(&mut Commands, &mut Vec<u8>) -> i32,
+    ) -> Result<Option<usize>, Failure> {
         let wanted = self.send(write);
         self.wire.note_progress();
         loop {
             while let Some(frame) = self.frame()? {
-                if let Event::Response(id, result) = self.event(&frame)?
-                    && id == wanted
-                {
-                    return Ok(result?);
+                match self.event(&frame)? {
+                    Event::Response(id, result) if id == wanted => {
+                        return Ok(result.map(|()| None)?);
+                    }
+                    Event::List(id, length) if id == wanted => return Ok(Some(length)),
+                    _ => {}
                 }
             }
             self.wire.check_progress()?;

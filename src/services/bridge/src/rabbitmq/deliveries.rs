@@ -7,9 +7,17 @@ use crate::context::Context;
 use crate::end::{Cause, Failure};
 use crate::message::DELIVERY_COUNTS;
 
-/// How often a quorum queue has taken a message back, according to its headers.
-pub(crate) fn returns(count_of: impl Fn(&str) -> Option<i64>) -> u64 {
-    DELIVERY_COUNTS.into_iter().filter_map(count_of).max().map_or(0, i64::unsigned_abs)
+/// What a message's headers say about its returns to a quorum queue.
+#[derive(Clone, Copy)]
+pub(crate) struct Returns {
+    pub(crate) is_returned: bool,
+    /// Those that count towards the delivery limit. Since RabbitMQ 4.3, a nack is not among them.
+    pub(crate) counted: u64,
+}
+
+pub(crate) fn returns(count_of: impl Fn(&str) -> Option<i64>) -> Returns {
+    let [counted, acquired] = DELIVERY_COUNTS.map(|it| count_of(it).map_or(0, i64::unsigned_abs));
+    Returns { is_returned: counted > 0 || acquired > 0, counted }
 }
 
 /// The queue here, which was declared like the old one.
@@ -50,10 +58,10 @@ impl Deliveries {
         (self.limit, self.cost, self.may_hold) = (limit, cost, backlog > 0);
     }
 
-    pub(crate) fn receive(&mut self, returns: u64) {
-        (self.used, self.may_hold) = (self.used.max(returns), true);
-        self.was_last_returned = returns > 0;
-        if returns > 0 {
+    pub(crate) fn receive(&mut self, returns: Returns) {
+        (self.used, self.may_hold) = (self.used.max(returns.counted), true);
+        self.was_last_returned = returns.is_returned;
+        if returns.is_returned {
             self.limit.get_or_insert(DEFAULT_DELIVERY_LIMIT);
         }
     }
@@ -88,5 +96,23 @@ impl Deliveries {
             );
             Failure::refused(text).caused_by(Cause::Message)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nacks_at_rabbitmq_4_3_use_no_deliveries() {
+        let nacked = returns(|name| (name == "x-acquired-count").then_some(25));
+        assert!(nacked.is_returned);
+        let mut deliveries = Deliveries::default();
+        deliveries.begin(Some(20), 2, 1);
+        deliveries.receive(nacked);
+        assert!(deliveries.end().is_none());
+        deliveries.begin(Some(20), 2, 1);
+        deliveries.receive(returns(|_| Some(19)));
+        assert!(deliveries.end().is_some());
     }
 }

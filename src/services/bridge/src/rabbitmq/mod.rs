@@ -32,6 +32,19 @@ pub(crate) const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 const NAME_THE_PROTOCOL: &str = "repeat the command with --option migration-protocol=amqp091 or amqp10, \
     whichever its publishers use; if they use both, consume these messages at RabbitMQ first";
 
+/// Whether a quorum queue with this `delayed-retry-type` holds back the messages that a move returns.
+pub(crate) fn delays_returns(retry_type: Option<&str>) -> bool {
+    matches!(retry_type, Some("all" | "returned"))
+}
+
+/// Why such a queue is refused.
+pub(crate) fn delayed_returns_problem() -> String {
+    format!(
+        "its delayed retries prevent reading each message in both versions of AMQP; \
+         {NAME_THE_PROTOCOL}"
+    )
+}
+
 /// Whether RabbitMQ's channel or session has crashed, as it does when it cannot convert a message.
 pub(crate) fn is_crash(failure: &Failure) -> bool {
     failure.text.contains("amqp:internal-error") || &*failure.text == "541 INTERNAL_ERROR"

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp10::codec::ACCEPTED;
-use isthmus_model::Note;
+use isthmus_model::{Note, Value};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -117,6 +117,10 @@ pub(super) async fn open(
             "its delivery limit of {delivery_limit} is too low to read each message in both versions \
              of AMQP; {NAME_THE_PROTOCOL}"
         )));
+    }
+    let retry_type = here.arguments.get("x-delayed-retry-type").and_then(Value::as_str);
+    if reads_twice && super::delays_returns(retry_type) {
+        return Err(Failure::refused(super::delayed_returns_problem()));
     }
     if cx.definition.order == Order::Strict && !cx.is_test {
         channel.wait_for_lost_consumers(&queue).await?;

@@ -194,7 +194,9 @@ impl Run {
             sleep_until(at).await;
             self.world.lock().oracle.log(format_args!("{interruption:?}"));
             match interruption {
-                Interruption::PlannedStop => self.leader.bridges.reconcile(Some(&self.key)),
+                Interruption::PlannedStop => {
+                    self.leader.bridges.reconcile_only(None, Some(&self.key))
+                }
                 Interruption::Crash => {
                     // Dropping the workers aborts them.
                     drop(self.leader.bridges.stop());

@@ -233,7 +233,7 @@ pub(in crate::migration) async fn survey(api: &Management<'_>) -> Result<Survey,
 
 /// Reads the responses to [`READS`].
 fn read(all: &Json) -> Result<Survey, String> {
-    let mut survey = Survey::default();
+    let mut survey = Survey { publishers: Some(Vec::new()), ..Survey::default() };
     for queue in beans(&all[0])? {
         let messages = queue["QueueSize"].as_u64();
         let found = OldQueue { messages, ..OldQueue::default() };
@@ -248,6 +248,8 @@ fn read(all: &Json) -> Result<Survey, String> {
     survey.left_by_moves = consumers.iter().copied().filter_map(left_by_move).collect();
     survey.topics = consumers.iter().copied().flat_map(topics).collect();
     survey.queue_consumers = consumers.iter().copied().filter_map(queue_consumer).collect();
+    let temporary = consumers.iter().filter(|it| it["DestinationTemporary"] == true);
+    survey.awaiting_replies = temporary.filter_map(|it| text(&it["ClientId"])).collect();
     survey.connections =
         beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
     survey.connectors = openwire_connectors(&all[4], &all[6], &survey);

@@ -1,6 +1,7 @@
 //! Asks the old broker's management API what it holds, and who uses it.
 
 pub(super) mod activemq;
+mod counter;
 pub(super) mod permissions;
 pub(super) mod rabbitmq;
 mod terms;
@@ -11,14 +12,17 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use hyper::{Request, StatusCode, header};
+use hyper::{Request, Response, StatusCode, header};
 use isthmus_api::migrations::following::SENDER_HEADER;
 use isthmus_api::migrations::{OldClient, OldSubscription};
+use isthmus_contract::jms::{binding_key, is_pattern};
 use isthmus_outbound::HttpClient;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
+pub(super) use self::counter::Counter;
 pub(super) use self::terms::Terms;
+use super::topics;
 use crate::definition::Uri;
 use crate::remote::{Trust, connector};
 use crate::supervisor::Shared;
@@ -31,11 +35,16 @@ pub(super) const ADVISORY_PREFIX: &str = "ActiveMQ.Advisory.";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
+/// How much of the reason in an error response is repeated.
+const REASON_CHARS_MAX: usize = 300;
+
 /// A queue of the old broker.
 #[derive(Clone, Copy, Default)]
 pub(super) struct OldQueue {
     /// With those that are not acknowledged; `None` if the broker does not say.
     pub(super) messages: Option<u64>,
+    /// Those that wait for a delayed retry at RabbitMQ, which a passive declaration omits.
+    pub(super) delayed: u64,
     /// Whether it ends with its connection or its last consumer.
     pub(super) is_temporary: bool,
     /// Whether a federation link or a rehearsal has declared it.
@@ -52,8 +61,12 @@ pub(super) struct Survey {
     pub(super) left_by_moves: BTreeMap<String, u64>,
     /// By the name of the move that they concern.
     pub(super) clients: HashMap<String, Vec<OldClient>>,
-    /// Clients that have published to any exchange.
-    pub(super) publishers: Vec<OldClient>,
+    /// Whether `clients` is empty because RabbitMQ collects no statistics.
+    pub(super) lacks_clients: bool,
+    /// Clients that have published to any exchange; `None` if the broker does not say.
+    pub(super) publishers: Option<Vec<OldClient>>,
+    /// ActiveMQ's client ids that consume from a temporary destination.
+    pub(super) awaiting_replies: BTreeSet<String>,
     /// See [`permissions::unable_to_retry`].
     pub(super) unable_to_retry: BTreeSet<String>,
     pub(super) scheduled: Option<u64>,
@@ -66,7 +79,7 @@ pub(super) struct Survey {
     pub(super) stomp_topics: BTreeSet<String>,
     /// Whether ActiveMQ reports the connection or the consumer of a bridge.
     pub(super) has_bridge: bool,
-    /// The applications' consumers of ActiveMQ's queues.
+    /// The applications' consumers of queues.
     pub(super) queue_consumers: Vec<QueueConsumer>,
     /// ActiveMQ's queues that have assigned message groups.
     pub(super) grouped: BTreeSet<String>,
@@ -89,7 +102,20 @@ pub(super) struct QueueConsumer {
     pub(super) is_exclusive: bool,
 }
 
+impl QueueConsumer {
+    pub(super) fn consumes(&self, queue: &str) -> bool {
+        let mut names = self.destination.split(',').map(|it| it.trim_start_matches("queue://"));
+        self.destination == queue
+            || names
+                .any(|it| it == queue || is_pattern(it) && topics::overlap(&binding_key(it), queue))
+    }
+}
+
 impl Survey {
+    pub(super) fn has_publishers(&self) -> Option<bool> {
+        self.publishers.as_ref().map(|all| !all.is_empty())
+    }
+
     /// The messages in the durable subscriptions of a client id.
     pub(super) fn backlog_of_client(&self, client_id: &str) -> u64 {
         let own = self.subscriptions.iter().filter(|each| each.client_id == client_id);
@@ -156,32 +182,70 @@ impl<'a> Management<'a> {
         let (origin, base) = (self.uri.origin(), self.uri.path.trim_end_matches('/'));
         let base = base.strip_suffix(usual).unwrap_or(base).trim_end_matches('/');
         let separator = if base.is_empty() { "" } else { "/" };
+        let url = format!("{origin}{separator}{base}/{usual}/{path}");
+        let mut response = self.send(&url, &origin, body).await?;
+        // Behind a proxy that ends TLS, Jolokia 2 refuses an origin with https.
+        if self.uri.tls && body.is_some() && is_forbidden(&response) {
+            response = self.send(&url, &origin.replacen("https", "http", 1), body).await?;
+        }
+        let status = response.status();
+        let advice = match status {
+            StatusCode::OK => {
+                return serde_json::from_slice(response.body())
+                    .map_err(|_| "the response is not JSON; check the URI".to_owned());
+            }
+            StatusCode::LOOP_DETECTED => {
+                return Err(
+                    "this address is Isthmus itself; use the old broker's management URL".into()
+                );
+            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                "; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD, if it has its own)"
+            }
+            _ if status != StatusCode::NOT_FOUND && reason(&response).is_some() => "",
+            _ => "; check the URI and the virtual host",
+        };
+        let reason = reason(&response).map(|it| format!(" ({it})")).unwrap_or_default();
+        Err(format!("{status}{reason}{advice}"))
+    }
+
+    async fn send(
+        &self,
+        url: &str,
+        origin: &str,
+        body: Option<&Json>,
+    ) -> Result<Response<Bytes>, String> {
         let mut request = Request::builder()
             .method(if body.is_some() { "POST" } else { "GET" })
-            .uri(format!("{origin}{separator}{base}/{usual}/{path}"))
+            .uri(url)
             .header(SENDER_HEADER, self.sender)
             // Jolokia refuses requests without it.
-            .header(header::ORIGIN, &origin);
+            .header(header::ORIGIN, origin);
         if let Some(login) = &self.login {
             request = request.header(header::AUTHORIZATION, format!("Basic {login}"));
         }
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
         let request = request.body(body).map_err(|_| "the URI is not valid".to_owned())?;
-        let response = self.client.send(request, REQUEST_TIMEOUT).await;
-        let response = response.map_err(|error| error.to_string())?;
-        match response.status() {
-            StatusCode::OK => serde_json::from_slice(response.body())
-                .map_err(|_| "the response is not JSON; check the URI".to_owned()),
-            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(format!(
-                "{status}; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD, if it has its own)"
-            )),
-            StatusCode::LOOP_DETECTED => {
-                Err("this address is Isthmus itself; use the old broker's management URL"
-                    .to_owned())
-            }
-            status => Err(format!("{status}; check the URI and the virtual host")),
-        }
+        self.client.send(request, REQUEST_TIMEOUT).await.map_err(|error| error.to_string())
     }
+}
+
+/// The body of a response that may be an error. Jolokia's results are lists.
+fn error_object(response: &Response<Bytes>) -> Option<Json> {
+    let body = Some(response.body()).filter(|body| body.trim_ascii_start().starts_with(b"{"))?;
+    serde_json::from_slice(body).ok()
+}
+
+/// Jolokia can have its status in the body.
+fn is_forbidden(response: &Response<Bytes>) -> bool {
+    response.status() == StatusCode::FORBIDDEN
+        || error_object(response).is_some_and(|it| it["status"] == 403)
+}
+
+fn reason(response: &Response<Bytes>) -> Option<String> {
+    let object = error_object(response)?;
+    let reason = text(&object["reason"]).or_else(|| text(&object["error"]))?;
+    Some(reason.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX).collect())
 }
 
 async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Result<Survey, String> {
@@ -190,7 +254,7 @@ async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Resul
         Product::ActiveMq => activemq::survey(&api).await?,
         Product::RabbitMq(vhost) => rabbitmq::survey(&api, vhost).await?,
     };
-    for clients in survey.clients.values_mut().chain([&mut survey.publishers]) {
+    for clients in survey.clients.values_mut().chain(&mut survey.publishers) {
         clients.sort();
         clients.dedup();
     }

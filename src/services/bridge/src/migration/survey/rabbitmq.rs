@@ -7,7 +7,11 @@ use isthmus_model::federation::PURPOSE;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
-use super::{Management, OldClient, OldQueue, Survey, is_move, permissions, text};
+use super::{Management, OldClient, OldQueue, QueueConsumer, Survey, is_move, permissions, text};
+
+/// How the plugins begin the names of the queues of subscriptions.
+pub(in crate::migration) const MQTT_PREFIX: &str = "mqtt-subscription-";
+pub(in crate::migration) const STOMP_PREFIX: &str = "stomp-subscription-";
 
 /// The client behind a connection; `None` for a bridge.
 pub(in crate::migration) fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
@@ -34,19 +38,36 @@ pub(in crate::migration) async fn list(
     }
 }
 
+/// `None` if RabbitMQ cannot list this, because it collects no statistics.
+async fn list_statistics(api: &Management<'_>, path: &str) -> Result<Option<Vec<Json>>, String> {
+    match list(api, path).await {
+        Err(problem) if problem.contains("Stats in management UI are disabled") => Ok(None),
+        listed => listed.map(Some),
+    }
+}
+
 pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, String> {
     let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
     let list = async |path: String| list(api, &path).await;
-    let (queues, consumers, connections, channels) = tokio::try_join!(
-        list(format!("queues/{vhost}?columns=name,type,messages,exclusive,auto_delete,arguments")),
-        list(format!("consumers/{vhost}")),
+    let of_consumers = format!("consumers/{vhost}");
+    let (queues, consumers) = tokio::try_join!(
         list(format!(
-            "vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties"
+            "queues/{vhost}?columns=name,type,messages,messages_delayed,exclusive,auto_delete,arguments"
         )),
-        list(format!(
-            "vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish"
-        )),
+        list_statistics(api, &of_consumers),
     )?;
+    let (connections, channels, overview) = match consumers {
+        None => Default::default(),
+        Some(_) => tokio::try_join!(
+            list(format!(
+                "vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties"
+            )),
+            list(format!(
+                "vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish"
+            )),
+            api.ask("api", "overview", None),
+        )?,
+    };
     // Only an administrator can list them.
     let listed = list(format!("vhosts/{vhost}/permissions")).await.unwrap_or_default();
     let connections: HashMap<_, _> =
@@ -58,21 +79,29 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
         let is_temporary = queue["exclusive"] == true || queue["auto_delete"] == true;
         let found = OldQueue {
             messages: queue["messages"].as_u64(),
+            delayed: queue["messages_delayed"].as_u64().unwrap_or(0),
             is_temporary,
             is_internal: !queue["arguments"][PURPOSE].is_null(),
             is_stream: queue["type"] == "stream",
         };
         survey.queues.extend(text(&queue["name"]).map(|name| (name, found)));
     }
-    for consumer in &consumers {
+    survey.lacks_clients = consumers.is_none();
+    for consumer in consumers.iter().flatten() {
         let found =
             client_of(OldClientRole::Consumer, &consumer["channel_details"]["connection_name"]);
         let queue = text(&consumer["queue"]["name"]).unwrap_or_default();
+        survey.queue_consumers.extend(found.is_some().then(|| QueueConsumer {
+            destination: queue.clone(),
+            is_selective: false,
+            is_exclusive: consumer["exclusive"] == true,
+        }));
         survey.clients.entry(queue).or_default().extend(found);
     }
     let publishing = channels.iter().filter(|it| it["message_stats"]["publish"].as_u64() > Some(0));
-    survey.publishers = publishing
-        .filter_map(|it| client_of(OldClientRole::Publisher, &it["connection_details"]["name"]))
-        .collect();
+    let publishers = publishing
+        .filter_map(|it| client_of(OldClientRole::Publisher, &it["connection_details"]["name"]));
+    let counts_publishes = consumers.is_some() && overview["rates_mode"] != "none";
+    survey.publishers = counts_publishes.then(|| publishers.collect());
     Ok(survey)
 }

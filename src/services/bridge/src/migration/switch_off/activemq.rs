@@ -1,21 +1,32 @@
 //! What is left at ActiveMQ.
 
-use super::{Check, Report, counted};
-use crate::definition::Uri;
+use super::{Check, Moves, Report, counted};
+use crate::context::Context;
+use crate::definition::{Input, Uri};
+use crate::migration::names;
 use crate::migration::survey::{self, Product};
-use crate::migration::{Move, names};
-use crate::supervisor::Shared;
+use crate::openwire::control::Control;
 
 pub(super) async fn check(
-    shared: &Shared,
-    vhost: &str,
+    cx: &Context,
     uri: &Uri,
-    moves: &[Move],
+    moves: &Moves,
     report: &mut Report,
 ) -> Result<(), String> {
-    let surveyed = survey::fresh(shared, vhost, uri, Product::ActiveMq).await;
+    let Input::OpenWire(uris, _) = &cx.definition.input else { return Ok(()) };
+    // Jolokia must list a connection from here, also if no move is running.
+    let mut control = Control::open(cx, uris).await;
+    // A transaction that commits after this adds its messages to the survey.
+    let prepared = match &mut control {
+        Ok(control) => control.prepared_transactions().await,
+        Err(failure) => Err(failure.clone()),
+    };
+    let surveyed = survey::fresh(&cx.shared, &cx.vhost, uri, Product::ActiveMq).await;
+    if let Ok(control) = control {
+        control.close().await.ok();
+    }
     let survey = surveyed.as_ref().as_ref().map_err(String::clone)?;
-    let has_move = |name: &str| moves.iter().any(|each| each.name == name);
+    let has_move = |name: &str| moves.current.iter().any(|each| each.name == name);
     report.expect_moves(survey.has_bridge);
     for client in survey.connections.values() {
         report.connected(client);
@@ -28,8 +39,10 @@ pub(super) async fn check(
     }
     for each in &survey.subscriptions {
         let name = format!("durable subscription '{}' of '{}'", each.name, each.client_id);
-        if has_move(&format!("{}{}", names::CLIENT, each.client_id)) {
-            report.backlog(&name, each.messages, true);
+        let of_client = format!("{}{}", names::CLIENT, each.client_id);
+        // It stays at ActiveMQ after its move has finished.
+        if moves.all().any(|it| it.name == of_client) {
+            report.backlog(&name, each.messages, has_move(&of_client));
         } else {
             let count = counted(each.messages, "message");
             report.block(Check::Subscriptions, format!("{name} has {count}; move or delete it"));
@@ -49,7 +62,14 @@ pub(super) async fn check(
         }
         None => report.unknown(Check::Scheduled, "this release of ActiveMQ does not count them"),
     }
-    report.unreported(Check::Backlogs, "messages in prepared XA transactions");
+    match prepared {
+        Ok(0) => {}
+        Ok(count) => {
+            let count = counted(count as u64, "prepared XA transaction");
+            report.block(Check::Backlogs, format!("it has {count}; commit or roll back each"));
+        }
+        Err(failure) => report.unknown(Check::Backlogs, &*failure.at("XA transactions").text),
+    }
     report.unreported(Check::Retained, "ActiveMQ does not report them");
     Ok(())
 }

@@ -13,10 +13,9 @@ use isthmus_api::migrations::{
     MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
 };
 
-use super::compare::OldConnection;
+use super::Move;
 use super::finished::Finished;
 use super::survey::Product;
-use super::{Kind, Move};
 use crate::definition::Input;
 use crate::supervisor::Bridges;
 
@@ -115,18 +114,8 @@ fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
         // The old broker does not report what is left for a topic's or a stream's move.
         MoveState::Forwarding => "is still receiving messages".to_owned(),
         MoveState::Moving => "is still transferring its backlog".to_owned(),
-        // The follower pauses a move without a direction. Its backlog is checked, except a stream's.
-        MoveState::Paused
-            if each.forward.meter.lock().is_followed
-                && !matches!(status.kind, Kind::Stream | Kind::Topic) =>
-        {
-            return;
-        }
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
-        _ if each.forward.meter.lock().is_followed => {
-            "forwards to the old broker until no application uses that broker".to_owned()
-        }
         MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
             "forwards to the old broker; move it once its consumers are here".to_owned()
         }
@@ -182,23 +171,14 @@ impl Bridges {
         let (each, (uri, product)) =
             managed.ok_or("no move has the old broker's management URL (--management)")?;
         let cx = self.context_of(&each.forward).await.map_err(|error| error.to_string())?;
-        // The management API must list a connection from here, also if no move is running.
-        let connection = OldConnection::open(&cx).await;
-        let checked = match product {
+        let old_vhosts = match product {
             Product::ActiveMq => {
-                activemq::check(&self.shared, &cx.vhost, uri, &moves.current, report)
-                    .await
-                    .map(|()| Vec::new())
+                activemq::check(&cx, uri, moves, report).await.map(|()| Vec::new())
             }
-            Product::RabbitMq(_) => {
-                rabbitmq::check(&self.shared, &cx.vhost, uri, moves, report).await
-            }
+            Product::RabbitMq(_) => rabbitmq::check(&cx, uri, moves, report).await,
         };
-        if let Ok(connection) = connection {
-            connection.close().await;
-        }
         let all: Vec<&Move> = moves.all().collect();
-        self.check_definitions(&cx, &all, &checked?, report).await;
+        self.check_definitions(&cx, &all, &old_vhosts?, report).await;
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! What is left at RabbitMQ, in all its virtual hosts.
 
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_api::migrations::{OldClient, OldClientRole};
@@ -7,22 +9,71 @@ use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
 use super::{Check, Moves, Report, counted};
+use crate::context::Context;
 use crate::definition::Uri;
-use crate::migration::survey::{Management, rabbitmq};
+use crate::migration::survey::rabbitmq::{MQTT_PREFIX, STOMP_PREFIX};
+use crate::migration::survey::{Counter, Management, rabbitmq};
 use crate::migration::{Kind, Leg, Move};
-use crate::supervisor::Shared;
 
 const LISTED_WITHIN: Duration = Duration::from_secs(12);
-
-/// How the plugins name the queues of subscriptions.
-const SUBSCRIPTION_PREFIXES: [&str; 2] = ["mqtt-subscription-", "stomp-subscription-"];
 
 /// The name of an object, and that of its virtual host.
 fn names(object: &Json) -> [&str; 2] {
     ["name", "vhost"].map(|key| object[key].as_str().unwrap_or_default())
 }
 
-fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
+/// Counts the queues of one virtual host now. Statistics can only add to that, with the messages
+/// that are unacknowledged or delayed.
+async fn check_queues(
+    cx: &Context,
+    vhost: &str,
+    queues: &[&Json],
+    moves: &Moves,
+    report: &mut Report,
+) {
+    // Another move may have the login for this virtual host.
+    let is_there =
+        |it: &&Move| it.forward.definition.uris().next().is_some_and(|it| it.vhost() == vhost);
+    let own = moves.all().find(is_there).and_then(|Move { forward: it, .. }| {
+        Context::new(&cx.shared, &it.key, &it.plan, "", Arc::clone(&it.meter)).ok()
+    });
+    let mut counter = match Counter::open(own.as_ref().unwrap_or(cx), Some(vhost)).await {
+        Ok(counter) => Some(counter),
+        Err(failure) => {
+            let text = format!("the queues of vhost '{vhost}' cannot be counted: {}", failure.text);
+            report.unknown(Check::Backlogs, text);
+            None
+        }
+    };
+    for queue in queues {
+        let ([name, _], mut messages) = (names(queue), queue["messages"].as_u64().unwrap_or(0));
+        let shown = format!("queue '{name}' in vhost '{vhost}'");
+        if queue["exclusive"] == true {
+            // Only its connection can declare it.
+            report.block(Check::Clients, format!("{shown} is exclusive to a connected client"));
+        } else if let Some(counter) = &mut counter {
+            match counter.count(name).await {
+                Ok(counts) => {
+                    messages = messages.max(counts.ready);
+                    let own = moves.current.iter().filter(|it| it.name == name).filter(is_there);
+                    if counts.consumers > own.filter(|it| it.forward.is_running()).count() as u64 {
+                        report.block(Check::Clients, format!("{shown} has a consumer"));
+                    }
+                }
+                Err(failure) => {
+                    let text = format!("{shown} cannot be counted: {}", failure.text);
+                    report.unknown(Check::Backlogs, text);
+                }
+            }
+        }
+        check_queue(queue, messages, moves, report);
+    }
+    if let Some(counter) = counter {
+        counter.close().await;
+    }
+}
+
+fn check_queue(queue: &Json, messages: u64, moves: &Moves, report: &mut Report) {
     let [name, vhost] = names(queue);
     let shown = format!("queue '{name}' in vhost '{vhost}'");
     let is_its = |each: &Move| {
@@ -32,12 +83,11 @@ fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
     let moved = moves.current.iter().find(|each| is_its(each));
     let finished =
         moves.finished.iter().find(|it| is_its(&it.was) && it.was.kind() == Kind::Stream);
-    let is_subscription = SUBSCRIPTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    match (moved.map(Move::kind), queue["messages"].as_u64()) {
+    let is_subscription = [MQTT_PREFIX, STOMP_PREFIX].iter().any(|prefix| name.starts_with(prefix));
+    match moved.map(Move::kind) {
         // A stream keeps what has been copied.
-        (Some(Kind::Stream), _) => {}
-        (_, None) => report.unknown(Check::Backlogs, format!("{shown} has no statistics")),
-        (None, Some(messages)) if finished.is_some() => {
+        Some(Kind::Stream) => {}
+        None if finished.is_some() => {
             if let more @ 1.. = messages.saturating_sub(finished.map_or(0, |it| it.messages)) {
                 let count = counted(more, "message");
                 report.block(
@@ -46,31 +96,24 @@ fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
                 );
             }
         }
-        (None, Some(messages)) if is_subscription => {
+        None if is_subscription => {
             let count = counted(messages, "message");
             let text = format!("{shown} has {count}; delete it once its subscriber has moved");
             report.block(Check::Subscriptions, text);
         }
-        (kind, Some(messages)) => report.backlog(&shown, messages, kind.is_some()),
+        kind => report.backlog(&shown, messages, kind.is_some()),
     }
 }
 
-/// Stream clients can store offsets at RabbitMQ, whose API does not list them. Only an operator
-/// knows their names, so a stream that none has moved needs a decision.
+/// Stream clients can store offsets at RabbitMQ, whose API does not list them.
 fn check_offsets(each: &Move, report: &mut Report) {
-    let Leg { key, definition, meter, .. } = &each.forward;
+    let Leg { key, definition, .. } = &each.forward;
     let reading = definition.migration.as_ref().and_then(|it| it.reading.as_ref());
     if each.kind() != Kind::Stream || reading.is_some_and(|it| !it.consumers.is_empty()) {
         return;
     }
     let text = format!("the stored offsets of stream '{}' in vhost '{}'", each.name, key.vhost);
-    if meter.lock().is_followed {
-        let advice = "copy them with `isthmus migrate move NAME --stream-consumer CONSUMER --from \
-                      URI --management URL`, or leave them behind with `isthmus migrate move NAME`";
-        report.unknown(Check::Subscriptions, format!("{text}; {advice}"));
-    } else {
-        report.unreported(Check::Subscriptions, format!("{text}, which are not copied"));
-    }
+    report.unreported(Check::Subscriptions, format!("{text}, which are not copied"));
 }
 
 fn check_delayed(exchange: &Json, report: &mut Report) {
@@ -84,37 +127,67 @@ fn check_delayed(exchange: &Json, report: &mut Report) {
     }
 }
 
-/// Returns the names of the virtual hosts.
-/// The client of each connection, or `None` for one from Isthmus. RabbitMQ lists the check's own
-/// connection only with its next statistics.
-async fn clients(api: &Management<'_>) -> Result<Vec<Option<OldClient>>, String> {
+/// The client of each connection, or `None` for one from Isthmus. RabbitMQ tracks a connection at
+/// once, but describes it only with its next statistics.
+async fn clients(
+    api: &Management<'_>,
+    own_users: &HashSet<&str>,
+    report: &mut Report,
+) -> Result<Vec<Option<OldClient>>, String> {
     let deadline = Instant::now() + LISTED_WITHIN;
+    let client = |connection: &Json| {
+        let mut client = rabbitmq::client(OldClientRole::Publisher, connection)?;
+        if client.name.is_empty() {
+            names(connection)[0].clone_into(&mut client.name);
+        }
+        Some(client)
+    };
     loop {
-        let path = "connections?columns=user,peer_host,peer_port,client_properties";
-        let all = rabbitmq::list(api, path).await?;
-        let all =
-            Vec::from_iter(all.iter().map(|it| rabbitmq::client(OldClientRole::Publisher, it)));
-        if all.contains(&None) || Instant::now() >= deadline {
+        let tracked = rabbitmq::list(api, "connections?disable_stats=true").await?;
+        let path = "connections?columns=name,user,peer_host,peer_port,client_properties";
+        let described = rabbitmq::list(api, path).await?;
+        if !described.is_empty() && described.iter().all(|it| it["client_properties"].is_null()) {
+            let text = "clients without a consumer that log in as the moves do, because RabbitMQ \
+                        collects no statistics";
+            report.unreported(Check::Clients, text);
+            let is_other =
+                |it: &OldClient| it.user.as_deref().is_none_or(|it| !own_users.contains(it));
+            return Ok(described.iter().map(|it| client(it).filter(is_other)).collect());
+        }
+        let known: HashSet<_> = described.iter().map(|it| names(it)[0]).collect();
+        let new: Vec<_> = tracked.iter().filter(|it| !known.contains(names(it)[0])).collect();
+        let mut all = Vec::from_iter(described.iter().map(client));
+        if all.contains(&None) && new.is_empty() || Instant::now() >= deadline {
+            all.extend(new.into_iter().map(client));
             return Ok(all);
         }
         sleep(Duration::from_millis(500)).await;
     }
 }
 
+/// Returns the names of the virtual hosts.
 pub(super) async fn check(
-    shared: &Shared,
-    vhost: &str,
+    cx: &Context,
     uri: &Uri,
     moves: &Moves,
     report: &mut Report,
 ) -> Result<Vec<String>, String> {
-    let api = Management::new(shared, vhost, uri)?;
+    let api = Management::new(&cx.shared, &cx.vhost, uri)?;
     let failed = |problem: String| format!("the management API at {uri}: {problem}");
-    let clients = clients(&api).await.map_err(failed)?;
+    let logins = moves.all().filter_map(|it| it.forward.definition.uris().next());
+    let own_users = logins.map(|it| it.user.as_deref().unwrap_or("guest")).collect();
+    // The management API must list a connection from here, also if no move is running.
+    let connection = Counter::open(cx, None).await;
+    // A client that leaves after this has left its messages in the counts.
+    let clients = clients(&api, &own_users, report).await;
+    if let Ok(connection) = connection {
+        connection.close().await;
+    }
+    let clients = clients.map_err(failed)?;
     let (user, overview, queues, exchanges, vhosts) = tokio::try_join!(
         api.ask("api", "whoami", None),
         api.ask("api", "overview", None),
-        rabbitmq::list(&api, "queues?columns=name,vhost,messages"),
+        rabbitmq::list(&api, "queues?columns=name,vhost,messages,exclusive"),
         rabbitmq::list(&api, "exchanges?columns=name,vhost,type,messages_delayed"),
         rabbitmq::list(&api, "vhosts?columns=name"),
     )
@@ -135,8 +208,12 @@ pub(super) async fn check(
         report.connected(client);
     }
     report.unreported(Check::Clients, "federation links of Isthmus, and bridges of other clusters");
+    let mut by_vhost = BTreeMap::<_, Vec<_>>::new();
     for queue in &queues {
-        check_queue(queue, moves, report);
+        by_vhost.entry(names(queue)[1]).or_default().push(queue);
+    }
+    for (vhost, queues) in by_vhost {
+        check_queues(cx, vhost, &queues, moves, report).await;
     }
     for exchange in exchanges.iter().filter(|it| it["type"] == "x-delayed-message") {
         check_delayed(exchange, report);
@@ -153,9 +230,5 @@ pub(super) async fn check(
     if serves("mqtt") {
         report.unreported(Check::Retained, "RabbitMQ's MQTT plugin does not report them");
     }
-    report.unreported(
-        Check::Backlogs,
-        "changes since RabbitMQ last collected statistics (every 5 s by default)",
-    );
     Ok(vhosts.iter().map(|vhost| names(vhost)[0].to_owned()).collect())
 }

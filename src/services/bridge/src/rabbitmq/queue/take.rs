@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::{Delivery, REQUEUE_PAUSE, Round, Rounds};
 use crate::end::{Cause, Failure};
 use crate::message::{Id, Message, hash};
-use crate::rabbitmq::deliveries::returns;
+use crate::rabbitmq::deliveries::{Returns, returns};
 use crate::rabbitmq::forms::{self, Origin};
 use crate::rabbitmq::readers::{Link, MODIFIED, fetch};
 use crate::rabbitmq::{NAME_THE_PROTOCOL, explain_crash, is_crash, pair};
@@ -33,8 +33,7 @@ pub(super) struct Seen {
     message: Message,
     /// Whether it needs no second read.
     is_final: bool,
-    /// How often a quorum queue has taken it back.
-    returns: u64,
+    returns: Returns,
 }
 
 /// What both forms of a message have in common.
@@ -102,7 +101,7 @@ impl Rounds {
             return Ok(seen);
         }
         self.turns.clear();
-        while seen.get(asked - 1).is_some_and(|last| last.returns > 0) {
+        while seen.get(asked - 1).is_some_and(|last| last.returns.is_returned) {
             let bytes: usize = seen.iter().map(|it| it.message.bytes()).sum();
             if asked >= RETURNED_MAX || bytes >= RETURNED_BYTES_MAX {
                 self.forward_ready(&mut seen).await?;
@@ -135,7 +134,7 @@ impl Rounds {
         message.redelivered &=
             self.has_read_before || message.properties.headers.get(forms::DEATHS).is_none();
         let mut is_final = !self.reads_twice || forms::origin(&message) == Origin::Amqp10;
-        if !is_final && returns >= self.delivery_limit {
+        if !is_final && returns.counted >= self.delivery_limit {
             forms::convert_to_amqp091(&mut message);
             (message.rejection, is_final) = (Some(READ_ONCE.to_owned()), true);
         }
@@ -162,7 +161,7 @@ impl Rounds {
         self.cx.meter.deliveries.lock().receive(returns);
         let mut is_final = headers.0.iter().any(forms::is_unconvertible);
         let (delivery, mut message) = self.second_form(content);
-        if !is_final && returns >= self.delivery_limit {
+        if !is_final && returns.counted >= self.delivery_limit {
             (message.rejection, is_final) = (Some(READ_ONCE.to_owned()), true);
         }
         Seen { delivery, message, is_final, returns }
@@ -173,7 +172,7 @@ impl Rounds {
         let mut leads = true;
         let ready = seen.extract_if(.., |it| {
             leads &= it.is_final;
-            leads || it.returns >= self.delivery_limit
+            leads || it.returns.counted >= self.delivery_limit
         });
         let round = ready.map(Seen::finish).collect();
         self.forward(round).await
@@ -229,7 +228,7 @@ impl Rounds {
             }
             // It has overtaken the awaited ones, or they have expired or gone to another consumer.
             let stray = self.only_form(content);
-            if stray.returns >= self.delivery_limit {
+            if stray.returns.counted >= self.delivery_limit {
                 round.push(Some(stray.finish()));
             }
         }
