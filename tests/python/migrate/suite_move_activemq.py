@@ -185,7 +185,8 @@ def test_a_move_turns_around_while_it_runs(jms, old, new):
     sent = jms.send(old.url, "orders", "backlog", 20_000)
     start(new, old, "orders", "--detach")
     new.wait_taken("orders", "forward", 2000)
-    new.migrate("rollback", "orders")
+    assert "message groups" in new.migrate("rollback", "orders", status=1)
+    new.migrate("rollback", "orders", "--force")
     assert taken(new.move("orders")) < 20_000
     new.migrate("move", "orders")
     new.wait_idle("orders")

@@ -13,7 +13,6 @@ use super::survey::{self, Counter, Survey, Terms};
 use super::{Move, names, topics};
 use crate::context::Context;
 use crate::definition::Input;
-use crate::meter::State;
 use crate::stored::Owner;
 use crate::supervisor::Shared;
 
@@ -225,7 +224,7 @@ impl Turning<'_> {
                 "it has {what}, and would lose its order while it is consumed at both brokers; \
                  stop its consumers {place} first"
             )),
-            Some(what) => (messages > 0 && self.is_fed_from_other_side()).then(|| {
+            Some(what) => (messages > 0 && self.is_fed_from_other_side().await).then(|| {
                 format!(
                     "it has {what}, and new messages would overtake the {messages} that wait \
                      {place}; stop its publishers first"
@@ -235,12 +234,15 @@ impl Turning<'_> {
     }
 
     /// Whether messages are arriving at the broker that the backlog is about to go to.
-    fn is_fed_from_other_side(&self) -> bool {
+    async fn is_fed_from_other_side(&self) -> bool {
         let leg = self.found.and_then(|found| match self.turn {
             Turn::Forward => found.rollback(),
             Turn::Prepare | Turn::Back => Some(&found.forward),
         });
-        leg.is_some_and(|leg| leg.is_running() && leg.meter.lock().state == State::Running)
+        match leg.filter(|leg| leg.is_running()) {
+            Some(leg) => !leg.is_quiet(true).await,
+            None => false,
+        }
     }
 
     async fn receivers_here(&self) -> Receivers {

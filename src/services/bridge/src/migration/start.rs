@@ -89,7 +89,7 @@ impl Bridges {
             if let Some(url) = &request.to {
                 return acting.start_to_sqs(&request, url).await;
             }
-            acting.start(request).await
+            acting.start(request, false).await
         })
     }
 }
@@ -98,6 +98,7 @@ impl Acting<'_> {
     pub(super) async fn start(
         self,
         mut request: StartMoves,
+        is_followed: bool,
     ) -> Result<Vec<StartMoveResult>, CommandError> {
         let (bridges, vhost) = (self.bridges, self.vhost);
         let shared = &bridges.shared;
@@ -120,7 +121,7 @@ impl Acting<'_> {
         let starting = Starting { acting: self, request: &request, protocol, survey, client };
         let (names, layout) = (starting.chosen(starting.names()?), Layout::of(shared).await?);
         starting.check_room(&names).await?;
-        let (mut results, mut is_tested) = (Vec::new(), false);
+        let (mut results, mut is_tested) = (Vec::new(), is_followed);
         for name in names {
             if let Some(reason) = starting.why_not_prepared(&name).await {
                 results.push(starting.skipped(&name, reason));
@@ -140,6 +141,9 @@ impl Acting<'_> {
                 let keys = starting.complete(result?, &terms, &mut outcome).await?;
                 if outcome.skipped.is_some() {
                     return Ok(());
+                }
+                if is_followed {
+                    return starting.acting.enlist(&name, keys).await;
                 }
                 starting.refuse_harm(&name, &keys, &layout, &terms).await?;
                 if request.preview {

@@ -10,7 +10,6 @@ use isthmus_model::ExchangeKind;
 use super::old::OldBroker;
 use super::stored::Migration;
 use crate::definition::Uri;
-use crate::migration::hazards;
 use crate::migration::warnings::listed;
 
 impl Migration {
@@ -82,9 +81,6 @@ impl Migration {
         let found = all.into_iter().filter(|(names, _)| !names.is_empty());
         let mut cautions =
             Vec::from_iter(found.map(|(names, text)| format!("{}: {text}", listed(names))));
-        if self.is_activemq {
-            cautions.extend(hazards::cautions(policies, &self.vhost));
-        }
         // These exist too briefly to be detected.
         let replies = match self.is_activemq {
             true => "temporary queues and temporary topics",

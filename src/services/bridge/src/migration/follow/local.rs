@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_api::migrations::OldSubscription;
 use isthmus_api::migrations::following::Attention;
-use isthmus_broker::{Receivers, Topology};
+use isthmus_broker::{Policies, Receivers, Topology};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::internal::Internal;
 use isthmus_model::{CommandError, Destination, Lifetime, QueueDef, QueueOptions};
@@ -21,6 +21,11 @@ const SLICE: usize = 100;
 
 pub(in crate::migration) async fn topology(shared: &Shared) -> Result<Topology, CommandError> {
     let copy = shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
+    copy.await.ok_or(CommandError::NotLeader)
+}
+
+pub(super) async fn policies(shared: &Shared) -> Result<Policies, CommandError> {
+    let copy = shared.broker.inspect(|leader| leader.dispatcher().policies().clone());
     copy.await.ok_or(CommandError::NotLeader)
 }
 

@@ -19,7 +19,7 @@ use crate::manage::BRIDGES_MAX;
 use crate::migration::actions::{Acting, value};
 use crate::migration::definitions::Protocol;
 use crate::migration::start::{invalid, prepare};
-use crate::migration::{bridge_name, hazards, names};
+use crate::migration::{bridge_name, names};
 use crate::stored::Key;
 use crate::supervisor::Bridges;
 
@@ -145,7 +145,7 @@ impl Bridges {
                  prepare` and `migrate move`"
             )));
         }
-        let policies = hazards::policies(&self.shared).await?;
+        let policies = local::policies(&self.shared).await?;
         let bound = migration.exclusively_bound(&self.shared, old).await.map_err(invalid)?;
         let is_cluster = self.shared.broker.membership().is_some();
         let mut preview = MigrationPreview {

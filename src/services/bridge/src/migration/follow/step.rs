@@ -18,7 +18,7 @@ use super::stored::Migration;
 use super::topics::Topics;
 use crate::migration::actions::Acting;
 use crate::migration::subscribers::{Hold, relay};
-use crate::migration::{Kind, Move, hazards, names, replaced};
+use crate::migration::{Kind, Move, names, replaced};
 use crate::stored::{Key, Owner};
 use crate::supervisor::Bridges;
 
@@ -287,7 +287,7 @@ impl Step<'_> {
                 .hold_subscriptions(&migration.vhost, Hold::Followed, subscriptions)
                 .await?;
         }
-        let policies = hazards::policies(shared).await?;
+        let policies = local::policies(shared).await?;
         let sources = local::sources(shared, &topology, &keys, subscriptions).await?;
 
         let (now, hold) = (Instant::now(), Duration::from_secs(migration.hold_seconds));
@@ -334,12 +334,10 @@ impl Step<'_> {
             }
             let row = self.row(&seen, track, now);
             let client_id = key.name.strip_prefix(names::CLIENT);
-            let problem = (obstacle.or(row.problem.clone()))
-                .or_else(|| found?.hazard(&policies).map(str::to_owned))
-                .or_else(|| {
-                    let old = ended.iter().find(|old| Some(&*old.client_id) == client_id)?;
-                    Some(replaced::advice(&old.name))
-                });
+            let problem = (obstacle.or(row.problem.clone())).or_else(|| {
+                let old = ended.iter().find(|old| Some(&*old.client_id) == client_id)?;
+                Some(replaced::advice(&old.name))
+            });
             rows.push(FollowedQueue { problem, ..row });
         }
 
