@@ -230,7 +230,7 @@ impl ActiveMqSession {
             JmsEvent::Browsed(consumer) => self.end_browse(consumer),
             // STOMP cannot cancel one subscription, so the client has to reconnect.
             JmsEvent::Closed => self.phase = Phase::Closing,
-            JmsEvent::Greeting(_) | JmsEvent::Other => {}
+            JmsEvent::Greeting(_) | JmsEvent::List(..) | JmsEvent::Other => {}
         }
     }
 
