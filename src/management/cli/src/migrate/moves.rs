@@ -79,8 +79,8 @@ pub(super) struct MoveArgs {
     /// Another key for the bridges, such as aws-credentials=instance
     #[arg(long, value_name = "KEY=VALUE", requires = "remote")]
     option: Vec<String>,
-    /// Turn a rollback around even if it is failing; duplicates may then lack their marker
-    #[arg(long, conflicts_with = "from")]
+    /// Also if that would lose, duplicate or reorder messages, or a rollback is failing
+    #[arg(long)]
     force: bool,
     /// Return at once, instead of waiting for the backlog
     #[arg(long)]
@@ -93,7 +93,7 @@ pub(super) struct RollbackArgs {
     chosen: Chosen,
     #[command(flatten)]
     terms: cutover::Terms,
-    /// Also while the move is failing or paused; duplicates may then lack their marker. For a
+    /// Also if that would lose, duplicate or reorder messages, or the move is failing or paused. For a
     /// migration, as for `cutover`
     #[arg(long)]
     force: bool,
@@ -157,6 +157,7 @@ impl MoveArgs {
             names: self.chosen.names.clone(),
             all: self.chosen.all,
             prepare: false,
+            force: self.force,
             preview: false,
             is_cutover: false,
             subscriptions: subscriptions.collect(),

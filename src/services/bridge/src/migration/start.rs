@@ -1,5 +1,6 @@
 //! Starts moves.
 
+mod checks;
 mod prepare;
 mod results;
 
@@ -18,6 +19,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::actions::Acting;
 use super::definitions::{Protocol, add, with_password};
+use super::hazards::Layout;
 use super::survey::{self, ADVISORY_PREFIX, Product, Survey};
 use super::{Move, names, topics};
 use crate::context::check_access;
@@ -116,8 +118,10 @@ impl Acting<'_> {
         let terms = terms.map_err(invalid)?;
         let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
         let starting = Starting { acting: self, request: &request, protocol, survey, client };
+        let (names, layout) = (starting.chosen(starting.names()?), Layout::of(shared).await?);
+        starting.check_room(&names).await?;
         let (mut results, mut is_tested) = (Vec::new(), false);
-        for name in starting.chosen(starting.names()?) {
+        for name in names {
             if let Some(reason) = starting.why_not_prepared(&name).await {
                 results.push(starting.skipped(&name, reason));
                 continue;
@@ -134,17 +138,22 @@ impl Acting<'_> {
             let mut outcome = starting.result(&name);
             let result = async {
                 let keys = starting.complete(result?, &terms, &mut outcome).await?;
-                match outcome.skipped.is_some() {
-                    true => Ok(()),
-                    false if request.preview => starting.acting.validate(&name, &keys).map(drop),
-                    false if request.prepare => starting.acting.prepare(&name, keys).await,
-                    false => starting.acting.forward(&name, Some(keys), false).await,
+                if outcome.skipped.is_some() {
+                    return Ok(());
+                }
+                starting.refuse_harm(&name, &keys, &layout, &terms).await?;
+                if request.preview {
+                    starting.acting.validate(&name, &keys).map(drop)
+                } else if request.prepare {
+                    starting.acting.prepare(&name, keys).await
+                } else {
+                    starting.acting.forward(&name, Some(keys), request.force).await
                 }
             };
             let error = result.await.err().map(|error| error.to_string());
             results.push(StartMoveResult { error, ..outcome });
         }
-        results.extend(starting.omitted_queues());
+        results.extend(starting.omitted_queues(&terms));
         Ok(results)
     }
 }

@@ -13,10 +13,9 @@ use isthmus_api::migrations::{
     MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
 };
 
-use super::compare::OldConnection;
+use super::Move;
 use super::finished::Finished;
 use super::survey::Product;
-use super::{Kind, Move};
 use crate::definition::Input;
 use crate::supervisor::Bridges;
 
@@ -172,23 +171,14 @@ impl Bridges {
         let (each, (uri, product)) =
             managed.ok_or("no move has the old broker's management URL (--management)")?;
         let cx = self.context_of(&each.forward).await.map_err(|error| error.to_string())?;
-        // The management API must list a connection from here, also if no move is running.
-        let connection = OldConnection::open(&cx).await;
-        let checked = match product {
+        let old_vhosts = match product {
             Product::ActiveMq => {
-                activemq::check(&self.shared, &cx.vhost, uri, &moves.current, report)
-                    .await
-                    .map(|()| Vec::new())
+                activemq::check(&cx, uri, moves, report).await.map(|()| Vec::new())
             }
-            Product::RabbitMq(_) => {
-                rabbitmq::check(&self.shared, &cx.vhost, uri, moves, report).await
-            }
+            Product::RabbitMq(_) => rabbitmq::check(&cx, uri, moves, report).await,
         };
-        if let Ok(connection) = connection {
-            connection.close().await;
-        }
         let all: Vec<&Move> = moves.all().collect();
-        self.check_definitions(&cx, &all, &checked?, report).await;
+        self.check_definitions(&cx, &all, &old_vhosts?, report).await;
         Ok(())
     }
 
