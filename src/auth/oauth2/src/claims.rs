@@ -101,8 +101,7 @@ pub(crate) fn scopes(config: &Config, claims: &Claims) -> Result<Vec<String>, Er
     }
     let further = config.additional_scopes_key.as_deref().unwrap_or_default();
     for path in further.split_whitespace().chain([REQUESTING_PARTY]) {
-        let keys: Vec<&str> = path.split('.').filter(|key| !key.is_empty()).collect();
-        follow(claims, &keys, id, &mut all);
+        at_path(claims, path).into_iter().for_each(|value| collect(value, id, &mut all));
     }
     let aliased: Vec<String> = all
         .iter()
@@ -121,19 +120,24 @@ pub(crate) fn scopes(config: &Config, claims: &Claims) -> Result<Vec<String>, Er
     if scopes.len() > MAX_SCOPES { Err(Error::TooManyScopes(MAX_SCOPES)) } else { Ok(scopes) }
 }
 
-/// Follows a path of keys through objects and lists of objects.
-fn follow(claims: &Claims, keys: &[&str], id: &str, scopes: &mut Vec<String>) {
-    let Some((key, rest)) = keys.split_first() else { return };
-    match claims.get(*key) {
-        Some(value) if rest.is_empty() => collect(value, id, scopes),
-        Some(Value::Object(object)) => follow(object, rest, id, scopes),
-        Some(Value::Array(list)) => {
-            for object in list.iter().filter_map(Value::as_object) {
-                follow(object, rest, id, scopes);
-            }
-        }
-        _ => {}
+/// The values at a path of keys through objects and lists of objects. Dots separate the keys, but a
+/// key may have dots itself, as the URLs that Auth0 uses do.
+pub(crate) fn at_path<'c>(claims: &'c Claims, path: &str) -> Vec<&'c Value> {
+    let path = path.trim_matches('.');
+    if let Some(value) = claims.get(path) {
+        return vec![value];
     }
+    let mut values = Vec::new();
+    for (at, _) in path.match_indices('.') {
+        let inner = match claims.get(&path[..at]) {
+            Some(Value::Array(list)) => &list[..],
+            Some(one) => std::slice::from_ref(one),
+            None => &[],
+        };
+        let objects = inner.iter().filter_map(Value::as_object);
+        values.extend(objects.flat_map(|object| at_path(object, &path[at..])));
+    }
+    values
 }
 
 /// Collects scopes from a list, a string, or an object that has either under the resource server's

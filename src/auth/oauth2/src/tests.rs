@@ -145,6 +145,19 @@ async fn patterns_match_vhosts_names_and_routing_keys() {
 }
 
 #[tokio::test]
+async fn the_name_of_a_claim_may_have_dots() {
+    let settings =
+        "additional_scopes_key = 'https://example.com/roles https://example.com/app.a.b'";
+    let changes = json!({
+        "scope": [],
+        "https://example.com/roles": ["isthmus.read:*/*"],
+        "https://example.com/app": { "a.b": "isthmus.write:*/*" },
+    });
+    let grant = verify(settings, &changes).await.expect("accepted");
+    assert_eq!(grant.scopes, ["read:*/*", "write:*/*"]);
+}
+
+#[tokio::test]
 async fn scopes_are_read_from_additional_claims_and_aliases() {
     let settings = "additional_scopes_key = 'realm.roles extra'\n\
         scope_aliases = { boss = 'isthmus.tag:administrator isthmus.write:*/*', dev = ['isthmus.read:dev/*'] }";

@@ -102,8 +102,8 @@ settings! {
         leeway: TimeSpan = "0s", range("0s"..="10m");
         /// Claims with the user's name, tried before "sub" and "client_id".
         preferred_username_claims: Vec<String> = [];
-        /// Further claims with scopes, separated by spaces. Each is a path such as
-        /// "realm_access.roles".
+        /// Further claims with scopes, separated by spaces. Each is a name, which may have dots,
+        /// or a path such as "realm_access.roles".
         additional_scopes_key: String = "";
         /// The type of the permissions for this broker in the claim "authorization_details",
         /// usually "rabbitmq". Empty ignores that claim.

@@ -72,17 +72,11 @@ pub(super) fn name<'c>(config: &Config, sources: &'c [Claims]) -> Option<&'c str
     config.username_claims.iter().find_map(find)
 }
 
-/// The groups in a claim. Its name may have dots itself, as the URLs that Auth0 uses do.
+/// The groups in a claim.
 fn groups<'c>(claims: &'c Claims, name: &str) -> Vec<&'c str> {
-    let nested = || {
-        let (first, rest) = name.split_once('.')?;
-        rest.split('.').try_fold(claims.get(first)?, |value, key| value.get(key))
-    };
-    match claims.get(name).or_else(nested) {
-        Some(Value::String(group)) => vec![group],
-        Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
-        _ => Vec::new(),
-    }
+    let members =
+        |value: &'c Value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    claims::at_path(claims, name).into_iter().flat_map(members).filter_map(Value::as_str).collect()
 }
 
 /// The scopes that all sources grant together, without prefix and with `{claim}` filled in.
