@@ -122,3 +122,39 @@ def test_an_event_hierarchy_is_flattened(new, keys, rules, is_exact):
     policy = topic["subscriptions"]["audit"].get("FilterPolicy")
     assert (policy and json.loads(policy)[KEY]) == rules
     assert ("may get more" not in text) == is_exact
+
+
+def test_retry_loops_become_visibility_timeouts_and_dead_letter_queues(new):
+    channel = connect(new)
+
+    def declare(name, target, ttl_s=None, exchange=""):
+        arguments = {"x-dead-letter-exchange": exchange}
+        arguments |= {"x-dead-letter-routing-key": target} if target else {}
+        arguments |= {"x-message-ttl": ttl_s * 1000} if ttl_s else {}
+        channel.queue_declare(name, durable=True, arguments=arguments)
+
+    declare("work", "wait")
+    declare("wait", "work", 5)
+    declare("slow", "wait1")
+    declare("wait1", "wait2", 60)
+    declare("wait2", "slow", 120)
+    for name, target in ("ab", "bc", "ca", "da"):
+        declare(name, target)
+    # Two loops that share their exchanges, and keep the routing key.
+    for exchange in ("jobs", "retries"):
+        channel.exchange_declare(exchange, durable=True)
+    for name, ttl_s in (("mail", 45), ("sms", 90)):
+        declare(name, None, exchange="retries")
+        declare(f"{name}-wait", None, ttl_s, "jobs")
+        channel.queue_bind(name, "jobs", f"send.{name}")
+        channel.queue_bind(f"{name}-wait", "retries", f"send.{name}")
+    text = new.migrate(*PLAN, "--json", "--include", "wait", status=2)
+    queues = json.JSONDecoder().raw_decode(text)[0]["resources"]["queues"]
+    timeouts = {name: it["attributes"].get("VisibilityTimeout") for name, it in queues.items()}
+    expected = {"work": "30", "slow": "180", "mail": "45", "sms": "90"}
+    assert {name: timeouts[name] for name in expected} == expected
+    assert not {"wait1", "wait2", "mail-wait", "sms-wait"} & set(queues)
+    assert queues["d"]["redrive"]["queue"] == "a"
+    for name in [*expected, "wait", "a", "b", "c"]:
+        dead_letters = queues[queues[name]["redrive"]["queue"]]
+        assert (dead_letters["source"], dead_letters["redrive"]) == (None, None), name

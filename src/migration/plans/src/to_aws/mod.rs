@@ -2,6 +2,7 @@
 //!
 //! The OpenTofu module is constant and reads [`Resources`] as JSON, so no name is ever evaluated.
 
+mod dead_letters;
 mod filter;
 mod limits;
 mod names;
@@ -20,6 +21,7 @@ use isthmus_api::queues::QueueDetails;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use self::dead_letters::DeadLetters;
 pub use self::queues::is_candidate;
 pub use self::sample::Sample;
 use crate::{Origin, Outcome, Plan};
@@ -94,6 +96,7 @@ pub struct Resources {
 struct Planner<'a> {
     inventory: &'a Inventory,
     options: &'a Options<'a>,
+    dead_letters: DeadLetters<'a>,
     /// The SQS name of each planned queue.
     queue_names: BTreeMap<&'a str, String>,
     resources: Resources,
@@ -112,6 +115,7 @@ pub fn plan(inventory: &Inventory, options: &Options<'_>) -> (Plan, Resources) {
     let mut planner = Planner {
         inventory,
         options,
+        dead_letters: DeadLetters::new(inventory),
         queue_names: BTreeMap::new(),
         resources: Resources { vhost, region, ..Resources::default() },
         plan: Plan { product: "Isthmus to SQS and SNS".to_owned(), ..Plan::default() },

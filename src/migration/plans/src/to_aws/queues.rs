@@ -8,14 +8,15 @@ use isthmus_api::queues::{DeliveryLimit, Queue as LocalQueue, QueueDetails};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::dead_letters::looks_like_delay_queue;
 use super::names::{self, QUEUE_MAX, Wanted};
-use super::pattern::Pattern;
 use super::{Attributes, Planner, Sample};
 use crate::Outcome::{Changed, Manual, Unsupported};
 
 const RETENTION: &str = "MessageRetentionPeriod";
 const RETENTION_MAX_S: u64 = 14 * 24 * 3600;
 const VISIBILITY: &str = "VisibilityTimeout";
+const VISIBILITY_DEFAULT_S: u64 = 30;
 const VISIBILITY_MAX_S: u64 = 12 * 3600;
 
 /// For a queue that dead-letters without a delivery limit. SQS consumers cannot reject a message.
@@ -75,12 +76,12 @@ pub(super) fn setting<'q>(queue: &'q LocalQueue, key: &str) -> Option<&'q Value>
     values(queue, key).into_iter().flatten().next().filter(|value| value.as_bool() != Some(false))
 }
 
-fn seconds(queue: &LocalQueue, key: &str) -> Option<u64> {
+pub(super) fn seconds(queue: &LocalQueue, key: &str) -> Option<u64> {
     let lowest = values(queue, key).into_iter().flatten().filter_map(Value::as_u64).min();
     lowest.map(|ms| ms.div_ceil(1000))
 }
 
-fn dead_letters(queue: &LocalQueue) -> bool {
+pub(super) fn dead_letters(queue: &LocalQueue) -> bool {
     queue.dead_letter_exchange.is_some() || queue.dead_letter_queue.is_some()
 }
 
@@ -94,6 +95,12 @@ impl<'a> Planner<'a> {
         let (inventory, mut planned, mut wanted) = (self.inventory, Vec::new(), Vec::new());
         for (details, sample) in &inventory.queues {
             let queue = &details.queue;
+            if self.is_delay_queue(queue) && self.dead_letters.is_replaced(&queue.name) {
+                let detail = "is not needed at AWS: it delays the retries of another queue, whose \
+                              visibility timeout does that there. Its messages return to that queue";
+                self.note(Changed, &format!("queue {}", queue.name), detail);
+                continue;
+            }
             if self.is_delay_queue(queue) {
                 let detail = "stays here: with a TTL, a dead-letter exchange and no consumers it \
                               looks like a delay queue, and SQS does not dead-letter expired \
@@ -195,9 +202,9 @@ impl<'a> Planner<'a> {
     }
 
     fn is_delay_queue(&self, queue: &LocalQueue) -> bool {
-        seconds(queue, "message-ttl").is_some()
-            && queue.dead_letter_exchange.is_some()
-            && queue.consumers == 0
+        // Outside a loop, a queue with a TTL and a dead-letter queue is usually a work queue.
+        (looks_like_delay_queue(queue) && queue.dead_letter_exchange.is_some()
+            || self.dead_letters.is_replaced(&queue.name))
             && !self.options.include.contains(&queue.name)
     }
 
@@ -286,6 +293,17 @@ impl<'a> Planner<'a> {
         if let Some(timeout) = seconds(queue, "consumer-timeout") {
             all.insert(VISIBILITY.to_owned(), timeout.min(VISIBILITY_MAX_S).to_string());
         }
+        if let Some(delay) = self.dead_letters.retry_delay(&queue.name) {
+            // It is also the time that a consumer has for a message, so it never gets shorter.
+            let own = all.get(VISIBILITY).and_then(|it| it.parse().ok());
+            let timeout = delay.max(own.unwrap_or(VISIBILITY_DEFAULT_S)).min(VISIBILITY_MAX_S);
+            all.insert(VISIBILITY.to_owned(), timeout.to_string());
+            let detail = format!(
+                "its retry loop with a delay of {delay} s becomes a visibility timeout of \
+                 {timeout} s; consumers retry a message by not deleting it"
+            );
+            self.note(if delay > timeout { Unsupported } else { Changed }, subject, detail);
+        }
         let retention = match seconds(queue, "message-ttl") {
             Some(_) if dead_letters(queue) || setting(queue, "expiry-queue").is_some() => {
                 let detail = "SQS cannot dead-letter expired messages, so the TTL is not copied";
@@ -304,43 +322,22 @@ impl<'a> Planner<'a> {
         all
     }
 
-    /// The queue that gets all its dead letters, if there is exactly one.
-    fn dead_letter_target(&self, queue: &'a LocalQueue) -> Option<&'a str> {
-        let key = setting(queue, "dead-letter-routing-key").and_then(Value::as_str);
-        let exchange = match (&queue.dead_letter_queue, queue.dead_letter_exchange.as_deref()) {
-            (Some(name), _) => return Some(name),
-            (None, Some("")) => return key,
-            (None, name) => self.inventory.exchanges.iter().find(|it| Some(&*it.name) == name)?,
-        };
-        let mut targets = BTreeSet::new();
-        for binding in self.inventory.bindings.iter().filter(|it| it.source == exchange.name) {
-            let may_match = match (&*exchange.kind, key) {
-                ("direct", Some(key)) => binding.routing_key == key,
-                ("topic", Some(key)) => {
-                    Pattern::topic(&binding.routing_key).covers(&Pattern::exact(key))
-                }
-                _ => true,
-            };
-            if may_match {
-                targets
-                    .insert((binding.destination_type == "queue").then_some(&*binding.destination));
-            }
-        }
-        targets.pop_first().filter(|_| targets.is_empty())?
-    }
-
     fn redrive(&mut self, subject: &str, queue: &'a LocalQueue, is_fifo: bool) -> Option<Redrive> {
         let receives = match queue.delivery_limit {
             Some(DeliveryLimit::Count(limit)) => limit.min(999) + 1,
             _ if dead_letters(queue) => DEFAULT_RECEIVES,
             _ => return None,
         };
-        let target = self.dead_letter_target(queue).filter(|target| *target != queue.name);
+        let target = self.dead_letters.target_of(&queue.name);
         let target = target.and_then(|target| self.queue_names.get(target));
         if let Some(name) = target.filter(|name| names::is_fifo(name) == is_fifo) {
             return Some(Redrive { queue: name.clone(), receives });
         }
-        if dead_letters(queue) {
+        if self.dead_letters.is_looping(&queue.name) {
+            let detail = "its dead letters return to it here, which SQS cannot do. They go to a new \
+                          queue, which needs a consumer or an alarm";
+            self.note(Manual, subject, detail);
+        } else if dead_letters(queue) {
             let detail = "its dead letters go to a new queue, which needs a consumer or an alarm: \
                           SQS requires exactly one dead-letter queue, of the same type";
             self.note(Manual, subject, detail);
