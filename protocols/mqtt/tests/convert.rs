@@ -14,7 +14,7 @@ use isthmus_mqtt::codec::topic::{Filter, check_filter};
 use isthmus_mqtt::codec::{
     Packet, Properties, PropertiesBuf, Property, Publish, Qos, Sender, Version, Will, frame,
 };
-use isthmus_mqtt::convert::properties::{from_neutral, to_neutral};
+use isthmus_mqtt::convert::properties::{REPLY_TO_TOPIC, from_neutral, to_neutral};
 use isthmus_mqtt::convert::stored::{Draft, Head, Message, seal, store};
 use isthmus_mqtt::convert::topic::{is_topic_name, swap, swapped_text};
 use proptest::prelude::*;
@@ -204,6 +204,10 @@ proptest! {
         publish.write(Version::V5, &mut bytes).unwrap();
         prop_assert!(read(&bytes, Version::V5, Sender::Server).is_ok());
         let batch = store(&message, EXCHANGE);
+        let mut expected = expected;
+        if let Some(key) = expected.reply_to.clone().filter(|key| is_topic_name(key)) {
+            expected.headers.0.push((REPLY_TO_TOPIC.to_owned(), Value::String(key)));
+        }
         prop_assert_eq!(to_neutral(batch.head(&batch.records[0])), Some(expected));
     }
 }
@@ -375,7 +379,8 @@ fn properties_can_be_found_by_their_amqp_names() {
         assert_eq!(MqttEncoding.property(head, name).as_deref(), expected, "{name}");
     }
     let text = |text: &str| Value::String(text.to_owned());
-    let headers = [("tenant".to_owned(), text("blue")), ("tenant".to_owned(), text("red"))];
+    let headers = [("tenant", "blue"), ("tenant", "red"), (REPLY_TO_TOPIC, "answers.here")];
+    let headers = headers.map(|(name, value)| (name.to_owned(), text(value)));
     assert_eq!(MqttEncoding.headers(head).0, headers);
     assert!(MqttEncoding.more_routing_keys(head).is_empty());
     assert_eq!(batch.records[0].ttl_ms.get(), Some(60_000));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common;
-use crate::common::rig::{Rig, delivery, delivery_of, recalled};
+use crate::common::rig::{Rig, delivery, delivery_of, recalled, redelivery};
 use crate::common::{connect5, p, props, s};
 use isthmus_contract::{CommandError, Event, Session};
 use isthmus_model::{Delivery, RecordFlags};
@@ -182,25 +182,59 @@ fn mqtt5_3_3_1_12_retain_as_published_keeps_the_flag() {
 #[test]
 fn mqtt5_3_3_4_2_overlapping_filters_get_one_copy_with_the_highest_qos() {
     let mut rig = Rig::accepted();
-    rig.send(&subscribe_as(1, "a/+", 0x21, 7));
-    rig.send(&subscribe_as(2, "a/#", 0x22, 9));
-    rig.send(&subscribe_as(3, "#", 0x20, 5));
-    // [MQTT-3.3.4-3], [MQTT-3.3.4-4].
-    let ids: [&[u8]; 1] = [&[0x0B, 7, 0x0B, 9]];
-    let other: [&[u8]; 1] = [&[0x0B, 9, 0x0B, 7]];
-    let written = rig.event(delivery(1, Qos::ExactlyOnce, "a/b", 1));
-    let both = [publish(0x34, &[0, 2], &ids), publish(0x34, &[0, 2], &other)];
-    assert!(both.contains(&written), "{written:02X?}");
+    rig.send(&subscribe(1, "a/+", 0x21));
+    rig.send(&subscribe(2, "a/#", 0x22));
+    rig.send(&subscribe(3, "#", 0x20));
+    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a/b", 1)), publish(0x34, &[0, 2], &[]));
     // The same message by the other lane.
     assert_eq!(rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)), b"");
     // Not more than it was published with [MQTT-3.8.4-8].
-    let written = rig.event(delivery(1, Qos::AtMostOnce, "a/b", 2));
-    assert_eq!(written[0], 0x30);
-    // Another topic is for one of them.
-    let written = rig.event(delivery(1, Qos::ExactlyOnce, "a/b/c", 3));
-    assert_eq!(written, p(0x34, &[&s("a/b/c"), &[0, 4], &props(&[&[0x0B, 9]]), b"m"]));
-    let written = rig.event(delivery(0, Qos::ExactlyOnce, "b", 2));
-    assert_eq!(written, p(0x30, &[&s("b"), &props(&[&[0x0B, 5]]), b"m"]));
+    assert_eq!(rig.event(delivery(1, Qos::AtMostOnce, "a/b", 2)), publish(0x30, &[], &[]));
+}
+
+/// The packet identifier of the second copy of message 1.
+const SECOND: [u8; 2] = 31_744_u16.to_be_bytes();
+
+#[test]
+fn mqtt5_3_3_4_5_each_identifier_gets_its_own_copy() {
+    let mut rig = Rig::accepted();
+    rig.send(&subscribe_as(1, "a/+", 0x21, 7));
+    rig.send(&subscribe_as(2, "a/#", 0x22, 9));
+    rig.send(&subscribe_as(3, "#", 0x20, 5));
+    rig.asked();
+    let copies = [publish(0x32, &[0, 2], &[&[0x0B, 7]]), publish(0x34, &SECOND, &[&[0x0B, 9]])];
+    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a/b", 1)), copies.concat());
+    assert_eq!(
+        rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)),
+        publish(0x30, &[], &[&[0x0B, 5]])
+    );
+    assert_eq!(rig.send(&p(0x50, &[&SECOND])), p(0x62, &[&SECOND]));
+    assert!(rig.asked().is_empty(), "the other copy is not acknowledged");
+    rig.send(&[0x40, 2, 0, 2]);
+    assert_eq!(rig.asked(), ["settle 1+1 Accept"]);
+}
+
+#[test]
+fn the_note_about_a_taken_copy_lasts_as_long_as_its_message() {
+    let mut first = Rig::persistent();
+    first.send(&subscribe_as(1, "a/+", 0x22, 7));
+    first.send(&subscribe_as(2, "a/#", 0x22, 9));
+    first.event(delivery(1, Qos::ExactlyOnce, "a/b", 1));
+    first.send(&[0x50, 2, 0, 2]);
+    first.send(&[0x70, 2, 0, 2]);
+    let noted = |rig: &Rig| rig.world.notes.keys().filter(|key| key[0] == b'd').count();
+    assert_eq!((noted(&first), first.world.settled.len()), (1, 0));
+
+    let mut rig = first.again().connected(&Rig::persistent_connect());
+    let again = rig.event(redelivery(1, Qos::ExactlyOnce, "a/b", 1));
+    assert_eq!(again, publish(0x3C, &SECOND, &[&[0x0B, 9]]));
+    rig.send(&p(0x50, &[&SECOND]));
+    assert_eq!((noted(&rig), &rig.world.settled[..]), (0, &[1][..]));
+
+    // The message was purged meanwhile.
+    let mut rig = first.again().connected(&Rig::persistent_connect());
+    rig.event(delivery(1, Qos::ExactlyOnce, "a", 2));
+    assert_eq!(noted(&rig), 0);
 }
 
 #[test]

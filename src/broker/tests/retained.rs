@@ -34,7 +34,7 @@ async fn recall(node: &Node, pattern: &str) -> Vec<(String, Vec<u8>)> {
     let pattern = pattern.into();
     let recall = |token| {
         let (exchange, queue) = (EXCHANGE.into(), "recalled".into());
-        Command::Recall(Recall { token, exchange, pattern, queue })
+        Command::Recall(Recall { token, exchange, pattern, queue, subscription_id: None })
     };
     let Ok(Reply::Messages(count)) = client.ask(recall).await else { panic!("no recall") };
     let mut all = Vec::new();

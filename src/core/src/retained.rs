@@ -71,8 +71,9 @@ impl RetainedMessage {
     }
 
     /// Its annotations in a queue that has recalled it.
-    pub(crate) fn recalled_annotations(&self) -> Arc<Annotations> {
-        let old = self.annotations.as_deref().cloned().unwrap_or_default();
+    pub(crate) fn recalled_annotations(&self, subscription_id: Option<u32>) -> Arc<Annotations> {
+        let mut old = self.annotations.as_deref().cloned().unwrap_or_default();
+        isthmus_model::mqtt::set_recalled_for(&mut old, subscription_id);
         Arc::new(Annotations { recalled: true, ..old })
     }
 
@@ -80,7 +81,7 @@ impl RetainedMessage {
     /// arrival time: with a shortened TTL, it could not share its batch.
     pub(crate) fn recalled(&self, first: Sequence, now: Time) -> MessageRun {
         let enqueued_at = if self.expires_at() == Time::NEVER { now } else { self.since };
-        let annotations = Some(self.recalled_annotations());
+        let annotations = Some(self.recalled_annotations(None));
         MessageRun { first, enqueued_at, annotations, ..self.run() }
     }
 

@@ -1,6 +1,6 @@
 //! The MQTT topics, client IDs and notes that belong to the broker.
 
-use crate::presence;
+use crate::{Annotations, Value, presence};
 
 /// The first byte of the key of a session's note that holds a QoS 2 message of a shared
 /// subscription. The two bytes of its packet identifier follow.
@@ -11,6 +11,21 @@ pub const CLAIM_NOTE: u8 = b'c';
 pub const SUSPENDED_NOTE: u8 = b'v';
 
 const ASSIGNED_ID_PREFIX: &str = "isthmus-";
+
+/// The annotation with the identifier of the subscription that a retained message was recalled for.
+pub const RECALLED_FOR: &str = "x-mqtt-subscription-id";
+
+/// The identifier of the subscription that a retained message was recalled for, if it has one.
+pub fn recalled_for(annotations: &Annotations) -> Option<u32> {
+    u32::try_from(annotations.headers.get(RECALLED_FOR)?.as_i64()?).ok()
+}
+
+/// Sets what [`recalled_for`] returns.
+pub fn set_recalled_for(annotations: &mut Annotations, subscription_id: Option<u32>) {
+    let headers = &mut annotations.headers.0;
+    headers.retain(|(name, _)| name != RECALLED_FOR);
+    headers.extend(subscription_id.map(|id| (RECALLED_FOR.to_owned(), Value::Int(id.into()))));
+}
 
 /// The client ID of a client that sends none.
 pub fn assigned_client_id(random: u128) -> String {

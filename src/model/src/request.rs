@@ -263,4 +263,6 @@ pub struct Recall {
     pub pattern: Arc<str>,
     /// The queue's name.
     pub queue: Arc<str>,
+    /// The MQTT Subscription Identifier that the copies are [for](crate::mqtt::recalled_for).
+    pub subscription_id: Option<u32>,
 }

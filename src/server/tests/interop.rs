@@ -6,6 +6,7 @@ use isthmus_mqtt::MqttEncoding;
 use isthmus_mqtt::codec::Qos;
 use isthmus_mqtt::convert::properties as mqtt;
 use isthmus_mqtt::convert::stored::{Message, store};
+use isthmus_mqtt::convert::topic::is_topic_name;
 use isthmus_stomp::StompEncoding;
 use isthmus_stomp::codec::{Decoder, Limits, Rules, Version, header};
 use isthmus_stomp::convert::properties as stomp;
@@ -109,6 +110,14 @@ fn text_or_bytes(properties: Properties) -> Properties {
     Properties { body_is_text: properties.body_is_text.or(Some(false)), ..properties }
 }
 
+/// A reply address that was a Response Topic is also in RabbitMQ's header.
+fn by_way_of_mqtt(mut properties: Properties) -> Properties {
+    if let Some(key) = properties.reply_to.clone().filter(|key| is_topic_name(key)) {
+        properties.headers.0.push((mqtt::REPLY_TO_TOPIC.to_owned(), Value::String(key)));
+    }
+    properties
+}
+
 proptest! {
     #[test]
     fn amqp_to_stomp_and_back(properties in properties()) {
@@ -131,7 +140,7 @@ proptest! {
         let sent = mqtt_head(&properties);
         let received = stomp_head(&MqttEncoding.properties(&sent));
         let back = mqtt_head(&StompEncoding.properties(&received));
-        prop_assert_eq!(MqttEncoding.properties(&back), text_or_bytes(properties));
+        prop_assert_eq!(MqttEncoding.properties(&back), text_or_bytes(by_way_of_mqtt(properties)));
     }
 
     #[test]
@@ -139,7 +148,7 @@ proptest! {
         let sent = amqp::from_neutral(&properties);
         let received = mqtt_head(&Amqp091Encoding.properties(&sent));
         let back = amqp::from_neutral(&MqttEncoding.properties(&received));
-        prop_assert_eq!(Amqp091Encoding.properties(&back), properties);
+        prop_assert_eq!(Amqp091Encoding.properties(&back), by_way_of_mqtt(properties));
     }
 
     #[test]
@@ -147,7 +156,7 @@ proptest! {
         let sent = mqtt_head(&properties);
         let received = amqp::from_neutral(&MqttEncoding.properties(&sent));
         let back = mqtt_head(&Amqp091Encoding.properties(&received));
-        prop_assert_eq!(MqttEncoding.properties(&back), properties);
+        prop_assert_eq!(MqttEncoding.properties(&back), by_way_of_mqtt(properties));
     }
 }
 

@@ -190,7 +190,7 @@ def test_amqp_receives_the_properties_of_mqtt(port, bound, name):
     # Nobody has made sure who it was.
     assert first.user_id is None
     assert first.headers == {"tenant": "blue", "isthmus-user-id": "guest",
-                             "isthmus-body-is-text": True}
+                             "isthmus-body-is-text": True, "x-reply-to-topic": "answers.here"}
     assert second.correlation_id is None
     assert second.headers == {"isthmus-correlation-id": b"\xff\0"}
 
@@ -220,6 +220,17 @@ def test_mqtt_receives_the_properties_of_amqp(port, channel, name):
         "isthmus-type-of:n": "int", "isthmus-type-of:x-list": "list", "x-list": "int:1:1:3:two",
     }
     assert dict(told.UserProperty) == expected
+
+
+def test_rabbitmqs_header_becomes_the_response_topic(port, channel, name):
+    topic, key = topic_of(name)
+    with Client(port) as client:
+        client.subscribe(topic)
+        sent = pika.BasicProperties(reply_to="a-queue", headers={"x-reply-to-topic": "reports.till1"})
+        channel.basic_publish("amq.topic", key, b"", sent)
+        told = client.receive().properties
+    assert told.ResponseTopic == "reports/till1"
+    assert told.UserProperty == [("isthmus-reply-to", "a-queue")]
 
 
 def test_what_comes_back_by_way_of_mqtt_says_what_it_said(port, channel, bound, name):

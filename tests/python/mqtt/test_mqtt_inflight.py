@@ -34,7 +34,7 @@ def acknowledge(client, kind, deliveries):
 
 
 @pytest.mark.parametrize("version", [4, 5])
-def test_the_window_grows_only_while_the_client_keeps_up(port, name, version):
+def test_the_window_doubles_when_a_full_one_is_acknowledged(port, name, version):
     with Mqtt(port, version) as client:
         client.subscribe(name)
         burst(port, name, 200)
@@ -43,7 +43,6 @@ def test_the_window_grows_only_while_the_client_keeps_up(port, name, version):
         assert len(exactly(client, 10)) == 10
         assert client.receives_nothing(1.1)
         acknowledge(client, PUBACK, window[10:])
-        acknowledge(client, PUBACK, exactly(client, 10))
         assert len(exactly(client, 30)) == 30, "ten of the 40 are still unacknowledged"
 
 

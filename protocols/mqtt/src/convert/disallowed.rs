@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::topic::is_topic_name;
 use crate::codec::{Properties, PropertiesBuf, Property};
 
 /// Whether `c` is a control character or a Unicode noncharacter.
@@ -10,9 +11,39 @@ pub fn is_disallowed(c: char) -> bool {
     c.is_control() || matches!(c, '\u{FDD0}'..='\u{FDEF}') || u32::from(c) & 0xFFFE == 0xFFFE
 }
 
+/// A Mosquitto bridge closes the connection for a topic with more separators.
+const SEPARATORS_MAX: usize = 200;
+
+/// Whether the topic of `routing_key` has too many levels for a Mosquitto bridge.
+fn is_too_deep(routing_key: &str) -> bool {
+    routing_key.bytes().filter(|byte| *byte == b'.').count() > SEPARATORS_MAX
+}
+
+/// Whether every client accepts the topic of `routing_key` as it is.
+#[inline]
+pub(crate) fn suits_every_client(routing_key: &str) -> bool {
+    // Nearly all topics are short and printable ASCII, which one pass without branches shows.
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'*') & (byte != b'#');
+    (1..=SEPARATORS_MAX).contains(&routing_key.len())
+        && routing_key.bytes().fold(true, |all, byte| all & is_plain(byte))
+        || is_topic_name(routing_key)
+            && !routing_key.contains(is_disallowed)
+            && !is_too_deep(routing_key)
+}
+
 /// `text` with a space for each disallowed character.
-pub(crate) fn sanitised(text: &str) -> Cow<'_, str> {
+fn sanitised(text: &str) -> Cow<'_, str> {
     if text.contains(is_disallowed) { text.replace(is_disallowed, " ").into() } else { text.into() }
+}
+
+/// `routing_key` with a space for each disallowed character, and for each separator that is too many.
+pub(crate) fn sanitised_key(routing_key: &str) -> String {
+    let mut separators = 0;
+    let replace = |c| {
+        separators += usize::from(c == '.');
+        if is_disallowed(c) || c == '.' && separators > SEPARATORS_MAX { ' ' } else { c }
+    };
+    routing_key.chars().map(replace).collect()
 }
 
 /// The properties of a PUBLISH with [`sanitised`] strings.

@@ -36,11 +36,12 @@ impl Encoding for MqttEncoding {
                 Property::CorrelationData(data) => Some(String::from_utf8_lossy(data).into_owned()),
                 _ => None,
             }),
-            "reply_to" => find(|p| match p {
-                Property::ResponseTopic(topic) => Some(reply_to(topic)),
-                _ => None,
-            })
-            .or_else(|| Carried::ReplyTo.find(head.properties)),
+            "reply_to" => Carried::ReplyTo.find(head.properties).or_else(|| {
+                find(|p| match p {
+                    Property::ResponseTopic(topic) => Some(reply_to(topic)),
+                    _ => None,
+                })
+            }),
             "expiration" => find(|p| match p {
                 Property::MessageExpiryInterval(s) => Some((u64::from(s) * 1000).to_string()),
                 _ => None,

@@ -4,7 +4,7 @@
 //! |-|-|
 //! | Content Type | content type |
 //! | Correlation Data | correlation id: text where it is UTF-8, else bytes |
-//! | Response Topic | reply-to: the routing key that stands for it ([`super::topic`]) |
+//! | Response Topic | reply-to and the header `x-reply-to-topic`: the routing key that stands for it ([`super::topic`]) |
 //! | Message Expiry Interval (s) | expiry (ms); up to the next second on the way to MQTT |
 //! | Payload Format Indicator | whether the body is text |
 //! | QoS 1 or 2 | durable |
@@ -14,7 +14,7 @@
 //! ([`Carried`]), so that a message that comes back says what it said: `isthmus-message-id`,
 //! `isthmus-content-encoding`, `isthmus-priority`, `isthmus-type`, `isthmus-user-id`,
 //! `isthmus-app-id`, `isthmus-group-id`, `isthmus-timestamp` (milliseconds since 1970),
-//! `isthmus-reply-to` (an address that no topic stands for), `isthmus-expiry` (milliseconds that
+//! `isthmus-reply-to` (an address that is not the Response Topic), `isthmus-expiry` (milliseconds that
 //! whole seconds do not say). A header that is not text is written as text, behind a user
 //! property `isthmus-type-of:NAME` that tells its type: `null`, `bool`, `int`, `uint`, `float`,
 //! `double`, `decimal`, `timestamp`, `binary` (in hexadecimal digits), `list` or `table`. Items of
@@ -25,6 +25,7 @@
 use std::borrow::Cow;
 
 use isthmus_contract::typed::{as_text, typed};
+use isthmus_model::mqtt::RECALLED_FOR;
 use isthmus_model::{Annotations, Encoding, Properties as Neutral, Value};
 
 use super::stored::Head;
@@ -35,6 +36,9 @@ use crate::codec::{Properties, PropertiesBuf, Property, Qos};
 const PREFIX: &str = "isthmus-";
 /// Announces the type of the header whose name follows.
 pub(crate) const TYPE_OF: &str = "isthmus-type-of:";
+
+/// The header in which RabbitMQ's AMQP 0-9-1 and STOMP clients have the Response Topic.
+pub const REPLY_TO_TOPIC: &str = "x-reply-to-topic";
 
 /// A field that MQTT carries in a user property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +59,7 @@ pub enum Carried {
     GroupId,
     /// When it was made.
     Timestamp,
-    /// An address that no topic stands for.
+    /// An address that is not the Response Topic.
     ReplyTo,
     /// Milliseconds of an expiry that is no number of seconds.
     Expiry,
@@ -125,6 +129,7 @@ pub fn to_neutral(head: &[u8]) -> Option<Neutral> {
     let mut neutral = Neutral { durable: head.qos != Qos::AtMostOnce, ..Neutral::default() };
     // The type that was announced for the header of this name.
     let mut announced: Option<(&str, &str)> = None;
+    let mut response_key = None;
     for property in head.properties {
         match property {
             Property::PayloadFormatIndicator(n) => neutral.body_is_text = Some(n == 1),
@@ -133,7 +138,7 @@ pub fn to_neutral(head: &[u8]) -> Option<Neutral> {
                 neutral.expiry_ms.get_or_insert(u64::from(s) * 1000);
             }
             Property::ContentType(text) => neutral.content_type = Some(text.to_owned()),
-            Property::ResponseTopic(topic) => neutral.reply_to = Some(reply_to(topic)),
+            Property::ResponseTopic(topic) => response_key = Some(reply_to(topic)),
             Property::CorrelationData(data) => neutral.correlation_id = Some(text_or_bytes(data)),
             Property::UserProperty(name, value) => {
                 if let Some(of) = name.strip_prefix(TYPE_OF) {
@@ -147,6 +152,11 @@ pub fn to_neutral(head: &[u8]) -> Option<Neutral> {
             }
             _ => {}
         }
+    }
+    if let Some(key) = response_key {
+        neutral.reply_to.get_or_insert_with(|| key.clone());
+        neutral.headers.0.retain(|(name, _)| name != REPLY_TO_TOPIC);
+        neutral.headers.0.push((REPLY_TO_TOPIC.to_owned(), Value::String(key)));
     }
     Some(neutral)
 }
@@ -191,6 +201,7 @@ pub fn of_encoding(
     let mut neutral = encoding.properties(head);
     if let Some(annotations) = annotations {
         neutral.spend(annotations);
+        neutral.headers.0.retain(|(name, _)| name != RECALLED_FOR);
     }
     from_neutral(&neutral)
 }
@@ -212,13 +223,15 @@ pub fn from_neutral(neutral: &Neutral) -> PropertiesBuf {
     if let Some(text) = neutral.content_type.as_deref() {
         add(&mut out, Property::ContentType(&clean(text)));
     }
-    if let Some(address) = neutral.reply_to.as_deref() {
-        let topic = swapped_text(address);
-        if is_valid_name(&topic) {
-            add(&mut out, Property::ResponseTopic(&topic));
-        } else {
-            carry(&mut out, Carried::ReplyTo, address);
-        }
+    let is_topic = |key: &&str| is_valid_name(&swapped_text(key));
+    let by_header = neutral.headers.get(REPLY_TO_TOPIC).and_then(Value::as_str).filter(is_topic);
+    let address = neutral.reply_to.as_deref();
+    let response_key = by_header.or(address.filter(is_topic));
+    if let Some(key) = response_key {
+        add(&mut out, Property::ResponseTopic(&swapped_text(key)));
+    }
+    if let Some(address) = address.filter(|_| address != response_key) {
+        carry(&mut out, Carried::ReplyTo, address);
     }
     match &neutral.correlation_id {
         None => {}
@@ -250,7 +263,9 @@ pub fn from_neutral(neutral: &Neutral) -> PropertiesBuf {
         carry(&mut out, Carried::Timestamp, &ms.to_string());
     }
     for (name, value) in &neutral.headers.0 {
-        add_typed(&mut out, name, name, value);
+        if by_header.is_none() || name != REPLY_TO_TOPIC {
+            add_typed(&mut out, name, name, value);
+        }
     }
     out
 }

@@ -13,12 +13,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_model::{DiscardReason, NOTE_VALUE_BYTES_MAX, Outcome, Span};
+use isthmus_model::{DiscardReason, NOTE_VALUE_BYTES_MAX, Span};
 
 use super::MqttSession;
 use super::gather::Answer;
 use super::notes;
-use super::outgoing::add;
 use super::packet_ids::{Held, Step};
 use crate::codec::publish::Outgoing;
 use crate::codec::{Properties, Qos};
@@ -139,8 +138,8 @@ impl MqttSession {
         }
         let claim: Arc<[u8]> = claim.into();
         self.flights.begin(id, Step::Claiming, true);
+        self.finish_exactly_once(held, id);
         let gathered = self.gathered.get_or_insert_default();
-        add(&mut gathered.settlements, held, 1, Outcome::Accept);
         gathered.notes.push(notes::claimed(id, Some(Arc::clone(&claim))));
         gathered.answers.push(Answer::Claimed(id));
         self.claims.get_or_insert_default().insert(id, claim);

@@ -14,7 +14,7 @@ use super::outgoing::left_ms;
 use super::packet_ids::{Held, of_sequence};
 use crate::codec::publish::{Outgoing, TopicName, set_packet_id};
 use crate::codec::{Qos, Version};
-use crate::convert::topic::is_topic_name;
+use crate::convert::disallowed::suits_every_client;
 
 /// From this many references on a batch probably has several receivers: its own delivery and queue
 /// hold one each, and so do those of others.
@@ -104,8 +104,8 @@ impl MqttSession {
             if key.starts_with('$') {
                 return None;
             }
-            // Each subscriber discards and counts these.
-            if !is_topic_name(key) {
+            // Each subscriber changes or discards these.
+            if !suits_every_client(key) {
                 return None;
             }
             let attributes = self.attributes(delivery, record);

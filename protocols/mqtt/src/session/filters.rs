@@ -33,35 +33,63 @@ struct Entry {
     active: Option<Options>,
 }
 
-/// What the subscriptions that a message matches were granted, for one lane.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What one copy of a message is for: a subscription with an identifier, or all those without one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Granted {
     /// The highest QoS.
     pub(super) qos: Qos,
     pub(super) retain_as_published: bool,
-    /// Subscription Identifiers [MQTT-3.3.4-4].
-    pub(super) ids: Vec<u32>,
+    /// The Subscription Identifier [MQTT-3.3.4-5].
+    pub(super) id: Option<u32>,
 }
 
 impl Granted {
     fn new(qos: Qos, retain_as_published: bool) -> Granted {
-        Granted { qos, retain_as_published, ids: Vec::new() }
-    }
-
-    fn add(&mut self, options: &Options) {
-        self.qos = self.qos.max(options.qos);
-        self.retain_as_published |= options.retain_as_published;
-        self.ids.extend(options.id);
+        Granted { qos, retain_as_published, id: None }
     }
 }
 
-/// The same by lane.
+/// The copies of a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Grants {
+    One(Granted),
+    /// In the order of their identifiers.
+    Several(Vec<Granted>),
+}
+
+impl Grants {
+    fn of(all: &[Granted]) -> Option<Grants> {
+        match all {
+            [] => None,
+            [one] => Some(Grants::One(*one)),
+            several => Some(Grants::Several(several.to_vec())),
+        }
+    }
+
+    pub(super) fn as_slice(&self) -> &[Granted] {
+        match self {
+            Grants::One(one) => std::slice::from_ref(one),
+            Grants::Several(several) => several,
+        }
+    }
+}
+
+/// Why a message is in its lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// It was published.
+    Routed,
+    /// It was retained, and is for one new subscription, with this identifier.
+    Recalled(Option<u32>),
+}
+
+/// The copies that each lane has of a topic, in the order of their identifiers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Matched([Option<Granted>; 4]);
+struct Matched([Box<[Granted]>; 4]);
 
 impl Matched {
-    pub(super) fn of(&self, lane: Lane) -> Option<&Granted> {
-        self.0[lane as usize].as_ref()
+    fn of(&self, lane: Lane) -> &[Granted] {
+        &self.0[lane as usize]
     }
 }
 
@@ -81,7 +109,7 @@ pub(super) struct Filters {
     /// A bit for each lane that may hold messages of a subscription that has ended.
     lanes_with_leftovers: u8,
     /// How many are active of each class, in the order of the classes; none that has none.
-    classes: Vec<(Class, u32)>,
+    classes: Box<[(Class, u32)]>,
     /// `None` until something is looked for.
     cache: Option<Box<Cache>>,
 }
@@ -184,25 +212,27 @@ impl Filters {
 
     /// Whether an active filter of `lane` matches `routing_key`.
     pub(super) fn matches_in(&mut self, lane: Lane, routing_key: &str) -> bool {
-        self.matched(routing_key).of(lane).is_some()
+        !self.matched(routing_key).of(lane).is_empty()
     }
 
     /// One of `class` more, or less.
     fn count(&mut self, class: Class, change: i32) {
-        match self.classes.binary_search_by_key(&class, |(each, _)| *each) {
+        let mut classes = std::mem::take(&mut self.classes).into_vec();
+        match classes.binary_search_by_key(&class, |(each, _)| *each) {
             Ok(at) => {
-                let count = &mut self.classes[at].1;
+                let count = &mut classes[at].1;
                 *count = count.saturating_add_signed(change);
                 if *count == 0 {
-                    self.classes.remove(at);
+                    classes.remove(at);
                 }
             }
             Err(at) => {
                 debug_assert!(change > 0, "one less of none");
-                self.classes.reserve_exact(1);
-                self.classes.insert(at, (class, 1));
+                classes.reserve_exact(1);
+                classes.insert(at, (class, 1));
             }
         }
+        self.classes = classes.into();
     }
 
     /// The classes of a lane.
@@ -262,26 +292,33 @@ impl Filters {
 
     /// What the message with `routing_key` that came by `lane` is for; `None` if it is not to be
     /// delivered: its topic begins with `$` and the filters that it came for with a wildcard
-    /// [MQTT-4.7.2-1], or it comes with a higher QoS by another lane. `is_recalled` messages
-    /// come for one subscription alone, and by one lane.
+    /// [MQTT-4.7.2-1], or its only copy comes with a higher QoS by another lane.
     pub(super) fn granted(
         &mut self,
         lane: Lane,
         routing_key: &str,
-        is_recalled: bool,
-    ) -> Option<Granted> {
+        arrival: Arrival,
+    ) -> Option<Grants> {
         let is_system = routing_key.starts_with('$');
         if !is_system && let Some(granted) = self.same_for_all(lane) {
-            return Some(granted);
+            return Some(Grants::One(granted));
         }
         let matched = self.matched(routing_key);
-        if lane == Lane::Qos0 && !is_recalled && matched.of(Lane::Qos1).is_some() {
-            return None;
-        }
-        match matched.of(lane) {
-            Some(granted) => Some(granted.clone()),
-            None if is_system => None,
-            None => Some(self.unmatched(lane)),
+        let (own, higher) = (matched.of(lane), matched.of(Lane::Qos1));
+        let unmatched =
+            |id| (!is_system).then(|| Grants::One(Granted { id, ..self.unmatched(lane) }));
+        match arrival {
+            Arrival::Recalled(id) => match own.iter().find(|granted| granted.id == id) {
+                Some(granted) => Some(Grants::One(*granted)),
+                // An import, or an earlier release, has not said which subscription it is for.
+                None if id.is_none() && !is_system => Grants::of(own).or_else(|| unmatched(None)),
+                None => unmatched(id),
+            },
+            Arrival::Routed if lane == Lane::Qos0 && !higher.is_empty() => {
+                let has_merged = |all: &[Granted]| all.first().is_some_and(|it| it.id.is_none());
+                Grants::of(&own[usize::from(has_merged(own) && has_merged(higher))..])
+            }
+            Arrival::Routed => Grants::of(own).or_else(|| unmatched(None)),
         }
     }
 
@@ -289,12 +326,12 @@ impl Filters {
         if let Some(matched) = self.cache.as_ref().and_then(|cache| cache.get(routing_key)) {
             return Arc::clone(matched);
         }
-        let mut matched = Matched::default();
+        let mut lanes: [Vec<Granted>; 4] = Default::default();
         self.for_each_match(&swapped_text(routing_key), |options| {
-            let granted = &mut matched.0[options.lane() as usize];
-            granted.get_or_insert_with(|| Granted::new(Qos::AtMostOnce, false)).add(options);
+            let Options { qos, retain_as_published, id, .. } = *options;
+            lanes[options.lane() as usize].push(Granted { qos, retain_as_published, id });
         });
-        let matched = Arc::new(matched);
+        let matched = Arc::new(Matched(lanes.map(merged)));
         if routing_key.len() <= CACHED_BYTES_MAX {
             let cache = self.cache.get_or_insert_default();
             if cache.len() >= CACHED_MAX {
@@ -349,6 +386,19 @@ impl Filters {
         let first = self.all.from(beginning).next();
         first.is_some_and(|(filter, _)| filter.starts_with(beginning))
     }
+}
+
+/// Sorts the grants of matching filters, and merges those without an identifier [MQTT-3.3.4-2].
+fn merged(mut all: Vec<Granted>) -> Box<[Granted]> {
+    all.sort_by_key(|granted| granted.id);
+    all.dedup_by(|next, kept| {
+        if next.id.is_none() {
+            kept.qos = kept.qos.max(next.qos);
+            kept.retain_as_published |= next.retain_as_published;
+        }
+        next.id.is_none()
+    });
+    all.into()
 }
 
 #[cfg(test)]
@@ -409,35 +459,44 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_filters_are_merged() {
+    fn only_filters_without_an_identifier_are_merged() {
+        use Arrival::{Recalled, Routed};
+        use Qos::{AtLeastOnce, AtMostOnce, ExactlyOnce};
         let mut all = with(&[
-            ("a/#", options(Qos::AtLeastOnce, Some(1))),
-            ("a/+", options(Qos::ExactlyOnce, Some(2))),
-            ("#", options(Qos::AtMostOnce, None)),
+            ("a/#", options(AtLeastOnce, Some(2))),
+            ("a/+", options(ExactlyOnce, None)),
+            ("a/b", options(AtLeastOnce, None)),
+            ("+/b", options(AtMostOnce, Some(1))),
+            ("#", options(AtMostOnce, None)),
         ]);
-        let granted = all.granted(Lane::Qos1, "a.b", false);
-        let mut ids = granted.clone().map(|granted| granted.ids).unwrap_or_default();
-        ids.sort_unstable();
-        assert_eq!((granted.map(|granted| granted.qos), ids), (Some(Qos::ExactlyOnce), vec![1, 2]));
-        assert_eq!(all.granted(Lane::Qos0, "a.b", false), None, "it comes by the other lane");
-        assert!(all.granted(Lane::Qos0, "a.b", true).is_some(), "what is recalled does not");
-        assert!(all.granted(Lane::Qos0, "b", false).is_some());
-        assert_eq!(all.granted(Lane::Qos0, "$SYS.a", false), None);
+        let mut copies = |lane, key, arrival| {
+            let grants = all.granted(lane, key, arrival);
+            Vec::from_iter(grants.iter().flat_map(Grants::as_slice).map(|it| (it.id, it.qos)))
+        };
+        let both = [(None, ExactlyOnce), (Some(2), AtLeastOnce)];
+        assert_eq!(copies(Lane::Qos1, "a.b", Routed), both);
+        assert_eq!(copies(Lane::Qos0, "a.b", Routed), [(Some(1), AtMostOnce)]);
+        assert_eq!(copies(Lane::Qos0, "a.c", Routed), [], "it comes by the other lane");
+        assert_eq!(copies(Lane::Qos0, "a", Routed), [(None, AtMostOnce)]);
+        assert_eq!(copies(Lane::Qos0, "a.b", Recalled(None)), [(None, AtMostOnce)]);
+        assert_eq!(copies(Lane::Qos1, "a.b", Recalled(Some(2))), [(Some(2), AtLeastOnce)]);
+        assert_eq!(copies(Lane::Qos0, "$SYS.b", Routed), []);
+        assert_eq!(copies(Lane::Qos0, "$SYS.b", Recalled(Some(1))), []);
     }
 
     #[test]
     fn equal_grants_need_no_lookup() {
         let mut all =
             with(&[("a", options(Qos::ExactlyOnce, None)), ("b", options(Qos::ExactlyOnce, None))]);
-        let same = Granted::new(Qos::ExactlyOnce, false);
-        assert_eq!(all.granted(Lane::Qos1, "a", false), Some(same.clone()));
+        let one = |qos| Some(Grants::One(Granted::new(qos, false)));
+        assert_eq!(all.granted(Lane::Qos1, "a", Arrival::Routed), one(Qos::ExactlyOnce));
         assert!(all.cache.is_none());
         let other = options(Qos::AtLeastOnce, None);
         all.ask("b", Some(other));
         all.activate("b", Some(other));
-        assert_eq!(all.granted(Lane::Qos1, "a", false), Some(same.clone()));
-        assert_eq!(all.granted(Lane::Qos1, "b", false), Some(Granted::new(other.qos, false)));
-        assert_eq!(all.granted(Lane::Qos1, "unmatched", false), Some(same));
+        assert_eq!(all.granted(Lane::Qos1, "a", Arrival::Routed), one(Qos::ExactlyOnce));
+        assert_eq!(all.granted(Lane::Qos1, "b", Arrival::Routed), one(other.qos));
+        assert_eq!(all.granted(Lane::Qos1, "unmatched", Arrival::Routed), one(Qos::ExactlyOnce));
         assert_eq!(all.cache.map(|cache| cache.len()), Some(3));
     }
 

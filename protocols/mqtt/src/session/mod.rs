@@ -13,6 +13,7 @@
 //! | [`replays`], [`replay_delivery`] | subscriptions to streams |
 //! | [`filters`], [`by_filter`] | which subscriptions a message matches |
 //! | [`outgoing`], [`packet_ids`], [`claims`] | deliveries, and how far each of them is |
+//! | [`copies`] | messages that several subscriptions get a copy of |
 //! | [`window`] | how many deliveries may be in flight |
 //! | [`neighbours`], [`encode_once`] | deliveries that are written together |
 //! | [`withhold`] | deliveries that the user may not read |
@@ -32,6 +33,7 @@ mod client_id;
 mod compact_queue;
 mod config;
 mod connect;
+mod copies;
 mod describe;
 mod encode_once;
 mod filters;
@@ -71,6 +73,7 @@ use aliases::AssignedAliases;
 use claims::Claims;
 pub use config::{OwnConfig, SessionConfig};
 use connect::{Client, Peer, Phase};
+use copies::Copies;
 pub use describe::{own_queues, shared_queue, stored_subscription};
 use gather::{Gathered, Pendings};
 pub use import::SessionImport;
@@ -111,6 +114,7 @@ pub struct MqttSession {
     flights: Flights,
     window: Option<Box<Window>>,
     claims: Option<Box<Claims>>,
+    copies: Option<Box<Copies>>,
     waiting: Waiting,
     assigned_aliases: AssignedAliases,
     gate: PublishGate,
@@ -147,6 +151,7 @@ impl MqttSession {
             flights: Flights::beginning_at(own.name_secret as u16),
             window: None,
             claims: None,
+            copies: None,
             waiting: Waiting::default(),
             assigned_aliases: AssignedAliases::default(),
             gate: PublishGate::new(),

@@ -7,13 +7,14 @@ use isthmus_model::mqtt::Reserved;
 use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags};
 
 use super::MqttSession;
+use super::filters::{Arrival, Grants};
 use super::lanes::Lane;
 use super::outgoing::left_ms;
 use super::packet_ids::{Held, in_a_row, of_sequence};
 use crate::codec::publish::{Outgoing, Template, TopicName};
 use crate::codec::{Properties, Qos, Shapes};
+use crate::convert::disallowed::suits_every_client;
 use crate::convert::stored::Head;
-use crate::convert::topic::is_topic_name;
 
 /// Shorter runs are written message by message, which costs no more than comparing them and
 /// preparing a template.
@@ -54,12 +55,13 @@ impl MqttSession {
         if delivery.annotations.is_some()
             || delivery.redelivered
             || self.assigned_aliases.is_enabled()
-            || !is_topic_name(key)
+            || !suits_every_client(key)
             || Reserved::of_key(key).is_some()
         {
             return None;
         }
-        let granted = self.subscriptions.filters.granted(lane, key, false)?;
+        let grants = self.subscriptions.filters.granted(lane, key, Arrival::Routed)?;
+        let Grants::One(granted) = grants else { return None };
         let attributes = self.attributes(delivery, first);
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
@@ -77,7 +79,7 @@ impl MqttSession {
             topic: TopicName::RoutingKey(key.as_bytes()),
             packet_id: 0,
             expiry_left_s: None,
-            subscription_ids: &granted.ids,
+            subscription_ids: granted.id.as_slice(),
             properties: if is_mqtt { Properties::NONE } else { properties },
             chunk: &batch.chunk,
             payload: first.body,

@@ -7,6 +7,7 @@
 //! | `p` packet identifier | its [`Digest`], or empty in old data | a QoS 2 publish of the client is taken, and not released |
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
+//! | `d` [`CopyId`] | | the client has recorded one QoS 2 copy of a message that is still in its lane |
 //! | `o` | | QoS 0 subscriptions may be bound to durable queues |
 //! | `v` filter | | an earlier release has suspended the subscription, and removed its binding |
 //! | `u` | | the session is imported, and its client has not connected yet |
@@ -15,10 +16,11 @@
 
 use std::sync::Arc;
 
-use isthmus_model::Note;
 use isthmus_model::mqtt::{CLAIM_NOTE, SUSPENDED_NOTE};
 use isthmus_model::stream::OFFSET_NOTE;
+use isthmus_model::{Note, QueueId};
 
+use super::copies::CopyId;
 use super::lanes::Lane;
 use crate::codec::{Qos, RetainHandling, Subscription};
 
@@ -27,6 +29,7 @@ const LANE: u8 = b'q';
 const RECEIVED: u8 = b'p';
 const RECORDED: u8 = b'r';
 const CLAIMED: u8 = CLAIM_NOTE;
+const COPY_TAKEN: u8 = b'd';
 const UNUSED: u8 = b'u';
 const QUEUED_QOS0: u8 = b'o';
 const SUSPENDED: u8 = SUSPENDED_NOTE;
@@ -108,6 +111,7 @@ pub(super) enum StoredNote<'a> {
     Received(u16, Option<Digest>),
     Recorded(u16),
     Claimed(u16, &'a [u8]),
+    CopyTaken(CopyId),
     Unused,
     QueuedQos0,
     Suspended(&'a str),
@@ -131,12 +135,27 @@ pub(super) fn read(note: &Note) -> Option<StoredNote<'_>> {
             Some(StoredNote::Received(packet_id()?, digest))
         }
         RECORDED => packet_id().map(StoredNote::Recorded),
+        COPY_TAKEN => read_copy(key).map(StoredNote::CopyTaken),
         QUEUED_QOS0 => Some(StoredNote::QueuedQos0),
         SUSPENDED => std::str::from_utf8(key).ok().map(StoredNote::Suspended),
         UNUSED => Some(StoredNote::Unused),
         CLAIMED => Some(StoredNote::Claimed(packet_id()?, note.value.as_deref()?)),
         _ => None,
     }
+}
+
+fn read_copy(key: &[u8]) -> Option<CopyId> {
+    let (&lane, rest) = key.split_first()?;
+    let (queue, rest) = rest.split_first_chunk()?;
+    let (sequence, rest) = rest.split_first_chunk()?;
+    let (subscription, repetition) = rest.split_first_chunk()?;
+    Some(CopyId {
+        lane,
+        queue: QueueId(u64::from_be_bytes(*queue)),
+        sequence: u64::from_be_bytes(*sequence),
+        subscription: u32::from_be_bytes(*subscription),
+        repetition: u32::from_be_bytes(repetition.try_into().ok()?),
+    })
 }
 
 fn note(kind: u8, key: &[u8], value: Option<Arc<[u8]>>) -> Note {
@@ -182,6 +201,18 @@ pub(super) fn recorded(packet_id: u16, is_there: bool) -> Note {
 /// That the client has a message of a group's for itself, or has recorded it.
 pub(super) fn claimed(packet_id: u16, message: Option<Arc<[u8]>>) -> Note {
     note(CLAIMED, &packet_id.to_be_bytes(), message)
+}
+
+/// Whether the client has recorded a copy of a message that is not settled yet.
+pub(super) fn copy_taken(copy: CopyId, is_there: bool) -> Note {
+    let key = [
+        &[copy.lane][..],
+        &copy.queue.0.to_be_bytes(),
+        &copy.sequence.to_be_bytes(),
+        &copy.subscription.to_be_bytes(),
+        &copy.repetition.to_be_bytes(),
+    ];
+    mark(COPY_TAKEN, &key.concat(), is_there)
 }
 
 /// Whether the session is imported, and its client has not connected yet.

@@ -1,7 +1,9 @@
 //! What clients get (section 3.3 to 3.7, 4.3, 4.4, 4.9).
 
+use std::borrow::Cow;
+
 use isthmus_contract::{Command, Delivery, Input};
-use isthmus_model::mqtt::Reserved;
+use isthmus_model::mqtt::{Reserved, recalled_for};
 use isthmus_model::{
     ClientProblem, ConsumerId, DiscardReason, EncodingId, Outcome, Record, RecordFlags, Settlement,
     Time, Token,
@@ -9,25 +11,25 @@ use isthmus_model::{
 
 use super::MqttSession;
 use super::compact_queue::CompactQueue;
-use super::filters::Granted;
+use super::filters::{Arrival, Granted, Grants};
 use super::gather::Answer;
 use super::lanes::Lane;
 use super::neighbours::Next;
 use super::notes;
-use super::packet_ids::{Held, Step, is_borrowed, of_sequence};
+use super::packet_ids::{Held, Step, is_borrowed, of_copy};
 use super::replays::is_replay_consumer;
 use crate::ReasonCode;
 use crate::codec::ack::{PUB_ACK_BYTES, pub_acks};
 use crate::codec::publish::{Outgoing, TopicName};
 use crate::codec::{Ack, AckKind, Properties, PropertiesBuf, Qos, Version};
-use crate::convert::disallowed::{sanitised, sanitised_properties};
+use crate::convert::disallowed::{sanitised_key, sanitised_properties, suits_every_client};
 use crate::convert::properties::of_encoding;
 use crate::convert::stored::Head;
 use crate::convert::topic::is_topic_name;
 use crate::fault::{Fault, Problem};
 
-/// After this many failed deliveries, disallowed characters are replaced. A client that disconnects
-/// because of one would otherwise never get past the message.
+/// After this many failed deliveries, disallowed characters in properties are replaced. A client that
+/// disconnects because of one would otherwise never get past the message.
 const SANITISE_AFTER: u32 = 3;
 
 /// QoS and properties of a message.
@@ -56,6 +58,17 @@ impl Attributes<'_> {
     }
 }
 
+/// One message of a delivery, on its way to the client.
+pub(super) struct Leaving<'d> {
+    delivery: &'d Delivery,
+    record: &'d Record,
+    pub(super) held: Held,
+    /// The routing key of the topic that the client gets.
+    key: &'d str,
+    /// How long it has waited in the session.
+    here_ms: u64,
+}
+
 /// Deliveries of one message each that wait for their packet identifier, or for the client's
 /// Receive Maximum, and since when they do: in the order in which they came, none before another
 /// one of its consumer.
@@ -71,6 +84,9 @@ impl MqttSession {
 
     pub(super) fn deliver_runs(&mut self, deliveries: &[Delivery]) {
         for delivery in deliveries {
+            if self.copies.is_some() {
+                self.forget_vanished_copies(delivery);
+            }
             if self.deliver_encoded_once(delivery) {
                 continue;
             }
@@ -140,35 +156,65 @@ impl MqttSession {
         if is_replay_consumer(delivery.consumer) {
             return self.deliver_replayed(delivery, record, held, key);
         }
-        let is_recalled = annotations.is_some_and(|a| a.recalled);
-        let is_held = lane.is_none_or(Lane::is_acknowledged);
+        let is_plain = suits_every_client(key);
+        let sent_key = if is_plain { Cow::Borrowed(key) } else { self.acceptable(key) };
+        let message = Leaving { delivery, record, held, key: &sent_key, here_ms };
+        if self.has_unsent_copies(held) {
+            return self.send_copies(&message);
+        }
         // Other protocols can publish any key to the ordinary exchange, where `#` is bound.
         let is_forged = Reserved::of_key(key).is_some_and(|reserved| {
             key != batch.routing_key(record)
                 || *batch.exchange(record) != **self.exchange_for(Some(reserved))
         });
-        let granted = if is_forged {
+        let grants = if is_forged || !is_plain && !is_topic_name(key) {
             self.report_discard(DiscardReason::InvalidTopic);
             Err(Outcome::Accept)
         } else {
-            self.granted(delivery.consumer, key, is_recalled)
+            let recalled = annotations.filter(|a| a.recalled);
+            let arrival = recalled.map_or(Arrival::Routed, |a| Arrival::Recalled(recalled_for(a)));
+            self.granted(delivery.consumer, key, arrival)
         };
-        let granted = match granted {
-            Ok(granted) => granted,
-            Err(outcome) => {
-                if is_held {
+        // A redelivery may have had more copies than it has now.
+        let may_be_noted = delivery.redelivered && self.copies.is_some();
+        match (grants, lane) {
+            (Ok(grants), Some(lane)) if may_be_noted || matches!(grants, Grants::Several(_)) => {
+                self.deliver_copies(lane, &message, grants.as_slice())
+            }
+            (Ok(grants), _) => self.send(&message, grants.as_slice()[0], 0),
+            (Err(outcome), _) => {
+                if lane.is_none_or(Lane::is_acknowledged) {
                     self.settle(held, 1, outcome);
                 }
-                return true;
+                true
             }
-        };
-        let (mut attributes, mut key) = (self.attributes(delivery, record), key);
-        let sanitised_key;
-        if delivery.delivery_count >= SANITISE_AFTER {
+        }
+    }
+
+    /// `key` without anything for which this client might close the connection.
+    pub(super) fn acceptable<'k>(&self, key: &'k str) -> Cow<'k, str> {
+        if self.subscriptions.accepts_any_topic { key.into() } else { sanitised_key(key).into() }
+    }
+
+    /// Sends the copy at `position` of a message; false if it must wait.
+    pub(super) fn send(
+        &mut self,
+        message: &Leaving<'_>,
+        granted: Granted,
+        position: usize,
+    ) -> bool {
+        let Leaving { delivery, record, held, key, here_ms } = *message;
+        let lane = Lane::from_number(delivery.consumer.0);
+        let is_held = lane.is_none_or(Lane::is_acknowledged);
+        let annotations = delivery.annotations.as_deref();
+        let is_recalled = annotations.is_some_and(|a| a.recalled);
+        let mut attributes = self.attributes(delivery, record);
+        // A retained message comes anew with each connection, so its failures are never counted.
+        if is_recalled && !attributes.properties().as_bytes().is_empty()
+            || delivery.delivery_count >= SANITISE_AFTER
+        {
             let properties = sanitised_properties(attributes.properties());
             attributes = Attributes::Converted(attributes.qos(), properties);
-            sanitised_key = sanitised(key);
-            key = &sanitised_key;
         }
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
@@ -184,11 +230,16 @@ impl MqttSession {
         if has_expired && is_checked {
             self.report_discard(DiscardReason::Expired);
             if is_held {
-                self.settle(held, 1, Outcome::Accept);
+                self.finish(held, Outcome::Accept);
             }
             return true;
         }
-        let Some(packet_id) = self.packet_id(lane, qos, sequence) else { return false };
+        let Some(packet_id) = self.packet_id(lane, qos, held.sequence, position) else {
+            return false;
+        };
+        if qos == Qos::ExactlyOnce {
+            self.assign_to_copy(held, packet_id);
+        }
         let is_retained = granted.retain_as_published && record.flags.has(RecordFlags::RETAIN);
         let topic = self.assigned_aliases.name(key);
         let outgoing = Outgoing {
@@ -200,9 +251,9 @@ impl MqttSession {
             packet_id,
             // A QoS 2 delivery that was begun is completed even if the message expires meanwhile.
             expiry_left_s: left_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX)),
-            subscription_ids: &granted.ids,
+            subscription_ids: granted.id.as_slice(),
             properties,
-            chunk: &batch.chunk,
+            chunk: &delivery.batch.chunk,
             payload: record.body,
         };
         // Only a claim keeps a borrowed identifier for the next connection.
@@ -219,11 +270,11 @@ impl MqttSession {
             // [MQTT-4.8.2-5].
             Qos::ExactlyOnce if written && is_exactly_once && !self.client.lasts => {
                 self.flights.begin(packet_id, Step::Claimed, true);
-                self.settle(held, 1, Outcome::Accept);
+                self.finish(held, Outcome::Accept);
             }
             Qos::ExactlyOnce if written => self.flights.begin(packet_id, Step::Sent(held), true),
             // Nobody will acknowledge it.
-            _ if is_held => self.settle(held, 1, Outcome::Accept),
+            _ if is_held => self.finish(held, Outcome::Accept),
             _ => {}
         }
         true
@@ -235,25 +286,27 @@ impl MqttSession {
         &mut self,
         consumer: ConsumerId,
         key: &str,
-        is_recalled: bool,
-    ) -> Result<Granted, Outcome> {
-        if !is_topic_name(key) {
-            self.report_discard(DiscardReason::InvalidTopic);
-            return Err(Outcome::Accept);
-        }
+        arrival: Arrival,
+    ) -> Result<Grants, Outcome> {
         let granted = match Lane::from_number(consumer.0) {
-            Some(lane) => self.subscriptions.filters.granted(lane, key, is_recalled),
+            Some(lane) => self.subscriptions.filters.granted(lane, key, arrival),
             // The client has left the group: another member gets the message.
             None => {
                 let granted = self.subscriptions.shared.granted(consumer, key);
-                granted.map_err(|_| Outcome::Requeue)?
+                granted.map_err(|_| Outcome::Requeue)?.map(Grants::One)
             }
         };
         granted.ok_or(Outcome::Accept)
     }
 
-    /// The packet identifier of a delivery; `None` if it must wait.
-    pub(super) fn packet_id(&mut self, lane: Option<Lane>, qos: Qos, sequence: u64) -> Option<u16> {
+    /// The packet identifier of the copy at `position` of a message; `None` if it must wait.
+    pub(super) fn packet_id(
+        &mut self,
+        lane: Option<Lane>,
+        qos: Qos,
+        sequence: u64,
+        position: usize,
+    ) -> Option<u16> {
         if qos == Qos::AtMostOnce {
             return Some(0);
         }
@@ -261,12 +314,12 @@ impl MqttSession {
             return None;
         }
         if let Some(lane) = lane {
-            let id = of_sequence(lane, sequence);
+            let id = of_copy(lane, sequence, position);
             if self.flights.step(id).is_none() {
                 return Some(id);
             }
             // Otherwise the client is only slow, and its queue has dropped the messages in between.
-            if self.flights.step(of_sequence(lane, sequence + 1)).is_none() {
+            if position == 0 && self.flights.step(of_copy(lane, sequence + 1, 0)).is_none() {
                 self.report(ClientProblem::MissingAck, "");
             }
         }
@@ -385,6 +438,10 @@ impl MqttSession {
     /// Takes a run of PUBACKs at the front of `input` that have consecutive identifiers and no
     /// reason code; returns whether there were any. Others are read packet by packet.
     pub(super) fn acknowledged_run(&mut self, input: &mut Input) -> bool {
+        // Copies are counted one by one.
+        if self.copies.is_some() {
+            return false;
+        }
         let Some((id, len)) = pub_acks(input.bytes()) else { return false };
         let Some((held, len)) = self.flights.end_all(id, len) else { return false };
         input.skip(usize::from(len) * PUB_ACK_BYTES);
@@ -410,7 +467,7 @@ impl MqttSession {
     fn is_over(&mut self, id: u16, held: Held, reason: ReasonCode) {
         self.flights.end(id);
         let outcome = if reason.is_error() { Outcome::Reject } else { Outcome::Accept };
-        self.settle(held, 1, outcome);
+        self.finish(held, outcome);
         self.count_acknowledged(1);
         self.deliver_waiting();
     }
@@ -420,7 +477,7 @@ impl MqttSession {
     fn is_recorded(&mut self, id: u16, held: Option<Held>) {
         self.flights.go_on(id, Step::Recording);
         if let Some(held) = held {
-            add(&mut self.gathered.get_or_insert_default().settlements, held, 1, Outcome::Accept);
+            self.finish_exactly_once(held, id);
         }
         if self.client.lasts {
             self.gathered.get_or_insert_default().notes.push(notes::recorded(id, true));

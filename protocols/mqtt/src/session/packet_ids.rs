@@ -30,6 +30,19 @@ pub(super) fn of_sequence(lane: Lane, sequence: Sequence) -> u16 {
     }
 }
 
+/// The identifier of the copy at `position` of a message that [several subscriptions](super::copies)
+/// get. Further copies use those of much older messages, which are most likely complete.
+pub(super) fn of_copy(lane: Lane, sequence: Sequence, position: usize) -> u16 {
+    /// More than the default window, and without a factor in common with either range.
+    const DISTANCE: u64 = 1025;
+    /// Both ranges repeat after this many sequences.
+    const PERIOD: u64 = MAIN * NO_LOCAL;
+    match position {
+        0 => of_sequence(lane, sequence),
+        _ => of_sequence(lane, sequence % PERIOD + PERIOD - position as u64 * DISTANCE % PERIOD),
+    }
+}
+
 /// Whether an identifier does not follow from a sequence.
 pub(super) fn is_borrowed(id: u16) -> bool {
     id >= SHARED_FIRST

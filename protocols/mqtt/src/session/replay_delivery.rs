@@ -82,12 +82,13 @@ impl MqttSession {
         // After an UNSUBSCRIBE there is nothing to settle.
         let Some(replay) = self.subscriptions.replays.get(delivery.consumer) else { return true };
         let Options { qos, retain_as_published, id, .. } = replay.options;
-        let (source, key) = (&replay.source, is_topic_name(key).then_some(key));
+        let key = is_topic_name(key).then(|| self.acceptable(key));
+        let (source, key) = (&replay.source, key.as_deref());
         let topic = match key.filter(|_| source.topics.is_some()) {
             Some(key) => format!("{}.{key}", source.key),
             None => source.key.to_string(),
         };
-        let Some(packet_id) = self.packet_id(None, qos, held.sequence) else { return false };
+        let Some(packet_id) = self.packet_id(None, qos, held.sequence, 0) else { return false };
         let properties = (self.version() == Version::V5).then(|| {
             let own = self.attributes(delivery, record);
             with_position(own.properties(), offset_of(held.sequence), key)

@@ -70,11 +70,13 @@ impl MqttSession {
                     self.resume_replay(filter, options);
                 }
                 Some(StoredNote::Subscription(filter, options)) => {
+                    self.subscriptions.notice_characters(filter);
                     subscriptions.push((filter, options));
                 }
                 Some(StoredNote::Received(id, digest)) => self.incoming.received_before(id, digest),
                 Some(StoredNote::Recorded(id)) => self.release_again(id),
                 Some(StoredNote::Claimed(id, message)) => self.claimed_before(id, message),
+                Some(StoredNote::CopyTaken(copy)) => self.copy_taken_before(copy),
                 Some(StoredNote::Unused) => {
                     self.gathered.get_or_insert_default().notes.push(notes::unused(false));
                 }

@@ -125,7 +125,7 @@ impl Shared {
         Ok(Some(Granted {
             qos: options.qos,
             retain_as_published: options.retain_as_published,
-            ids: options.id.into_iter().collect(),
+            id: options.id,
         }))
     }
 }

@@ -25,6 +25,7 @@ use crate::codec::{
     Kind, Properties, Property, Qos, RetainHandling, SubAck, Subscribe, Subscription, UnsubAck,
     Unsubscribe, Version,
 };
+use crate::convert::disallowed::is_disallowed;
 use crate::convert::topic::swapped_text;
 use crate::fault::{Fault, Problem, TooLong};
 
@@ -42,6 +43,8 @@ pub(super) struct Subscriptions {
     pub(super) lanes: [bool; Lane::ALL.len()],
     /// Whether the window that deliveries share has been given its size.
     has_window: bool,
+    /// Whether the client has used a disallowed character in a filter, and so needs no protection.
+    pub(super) accepts_any_topic: bool,
     /// While there are any.
     requests: Option<Box<Requests>>,
 }
@@ -125,6 +128,11 @@ impl Subscriptions {
         self.requests.as_ref().map_or(0, |requests| requests.waiting.len())
     }
 
+    /// Learns from a filter which characters the client accepts.
+    pub(super) fn notice_characters(&mut self, filter: &str) {
+        self.accepts_any_topic |= filter.contains(is_disallowed);
+    }
+
     /// Gives back what requests took that are answered.
     pub(super) fn release_memory(&mut self) {
         self.requests
@@ -192,6 +200,7 @@ impl MqttSession {
         let mut grants = Grants::default();
         for (index, subscription) in subscriptions.enumerate() {
             self.forget_refused(subscription.filter);
+            self.subscriptions.notice_characters(subscription.filter);
             let reason = match self.check_subscription(&subscription) {
                 Ok(filter) if is_replay(filter.filter) => {
                     // A stored offset cannot say which messages the client has had exactly once.
@@ -292,6 +301,7 @@ impl MqttSession {
                 exchange: self.source_of(text).clone(),
                 pattern: swapped_text(text).into(),
                 queue: self.lane_queue(lane),
+                subscription_id: options.id,
             });
         }
         let step = Step::Bind { filter: text.into(), options };

@@ -339,7 +339,13 @@ impl OpenWireSession {
             let (exchange, queue) = (Arc::clone(&topic.exchange), Arc::clone(&queue));
             let pattern = binding_key(&topic.key).into();
             self.ask(Wait::Nothing, |token| {
-                BrokerCommand::Recall(Recall { token, exchange, pattern, queue })
+                BrokerCommand::Recall(Recall {
+                    token,
+                    exchange,
+                    pattern,
+                    queue,
+                    subscription_id: None,
+                })
             });
         }
         self.ask_first(Wait::Attached(opening), |token| {

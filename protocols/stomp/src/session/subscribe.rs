@@ -355,7 +355,13 @@ impl StompSession {
         let exclusive = alone || is_own && has_selector;
         let recalled = bind.as_ref().filter(|_| recalls).map(|bind| {
             let (exchange, pattern) = (Arc::clone(&bind.source), Arc::clone(&bind.routing_key));
-            Recall { token: Token::SILENT, exchange, pattern, queue: Arc::clone(&queue) }
+            Recall {
+                token: Token::SILENT,
+                exchange,
+                pattern,
+                queue: Arc::clone(&queue),
+                subscription_id: None,
+            }
         });
         // It consumes from an existing queue only once declaring and binding have succeeded:
         // messages that arrive before a refusal would be lost. A queue of its own is new and empty.

@@ -146,7 +146,7 @@ impl Rig {
                 (attach.token, self.refuse.take().map_or(Ok(Reply::Attached), Err))
             }
             Command::Recall(recall) => {
-                let Recall { token, exchange, pattern, queue } = recall;
+                let Recall { token, exchange, pattern, queue, .. } = recall;
                 self.asked.push(format!("recall {exchange} {pattern} {queue}"));
                 (token, Ok(Reply::Messages(0)))
             }

@@ -41,7 +41,7 @@ settings! {
         // The default has room for the longest client identifier.
         connect_bytes_max: ByteSize = "128 KiB", range("1 KiB"..="1 MiB");
         /// The maximum number of unacknowledged QoS 1 and 2 deliveries per client. A 5.0 client
-        /// may request fewer. Other clients start with 20, and get more if they keep up.
+        /// may request fewer. Other clients start with 20, and get more if that makes them faster.
         inflight_max: u32 = 1000, range(1..=65_535);
         /// The maximum number of unacknowledged QoS 1 and 2 publishes per 5.0 client (Receive
         /// Maximum).

@@ -87,9 +87,9 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
             "reply_to",
             "reply-to",
             "ResponseTopic",
-            "x-reply-to-topic",
             "x-opt-reply-to-topic",
         ]
+        names += ["x-reply-to-topic"] * (receiver == "amqp10")
         names += [
             name
             for name in ("MessageExpiryInterval", "PayloadFormatIndicator")

@@ -30,6 +30,7 @@ pub(crate) struct RecallProgress {
     exchange: Arc<str>,
     pattern: Pattern,
     queue: Arc<str>,
+    subscription_id: Option<u32>,
     cursor: Cursor,
     /// How many messages came into the queue.
     count: u64,
@@ -45,6 +46,7 @@ impl RecallProgress {
             exchange: Arc::clone(&recall.exchange),
             pattern: Pattern::new(&recall.pattern),
             queue: Arc::clone(&recall.queue),
+            subscription_id: recall.subscription_id,
             cursor: Cursor::default(),
             count: 0,
             has_waited: false,
@@ -150,7 +152,8 @@ impl Ingress<'_> {
             self.sessions.follow_newest_entry(self.turn, session);
         }
         for alike in found.chunk_by(is_alike) {
-            recall.count += self.put_recalled(ledger, session, (&vhost, &def.name), queue, alike);
+            let (from, to) = ((&vhost, &def.name), (queue, recall.subscription_id));
+            recall.count += self.put_recalled(ledger, session, from, to, alike);
             self.routing.recalls.note_copies(self.turn, queue);
         }
         Ok(queue)
@@ -162,13 +165,13 @@ impl Ingress<'_> {
         ledger: &Ledger,
         session: SessionId,
         (vhost, exchange): (&Arc<str>, &Arc<str>),
-        queue: QueueId,
+        (queue, subscription_id): (QueueId, Option<u32>),
         messages: &[RetainedMessage],
     ) -> u64 {
         let Some(first) = messages.first() else { return 0 };
         let (batch, len) = (batch_of(messages, self.turn.clock.log), messages.len() as u32);
         let mark = self.turn.proposals.mark();
-        let mut routed = RoutedBatch::repeated(Some(first.recalled_annotations()));
+        let mut routed = RoutedBatch::repeated(Some(first.recalled_annotations(subscription_id)));
         self.enqueue(queue, &batch, 0, len, &mut routed);
         let key = first.batch.routing_key(&first.batch.records[0]);
         // A committed message that is still the latest is in every node's ledger at this point.
@@ -179,7 +182,9 @@ impl Ingress<'_> {
                     && (it.since, &it.annotations) == (first.since, &first.annotations)
             })
         };
-        if self.may_log_reference(queue, first)
+        // A reference has no room for the identifier.
+        if subscription_id.is_none()
+            && self.may_log_reference(queue, first)
             && is_committed()
             && let Some(placement) = routed.placements.pop()
         {

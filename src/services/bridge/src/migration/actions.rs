@@ -415,7 +415,13 @@ impl Acting<'_> {
         loop {
             let recall = |token| {
                 let (exchange, pattern) = (TOPIC_EXCHANGE.into(), pattern.into());
-                Command::Recall(Recall { token, exchange, pattern, queue: queue.as_str().into() })
+                Command::Recall(Recall {
+                    token,
+                    exchange,
+                    pattern,
+                    queue: queue.as_str().into(),
+                    subscription_id: None,
+                })
             };
             match client.ask(recall).await {
                 // The bridge declares its queue when it starts.

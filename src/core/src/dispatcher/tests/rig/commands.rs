@@ -109,7 +109,9 @@ impl Rig {
     /// Asks for what an exchange keeps.
     pub(crate) fn recall(&mut self, name: &str, exchange: &str, key: &str, queue: &str) -> Token {
         let (exchange, pattern, queue) = (exchange.into(), key.into(), queue.into());
-        self.ask(name, |token| Command::Recall(Recall { token, exchange, pattern, queue }))
+        self.ask(name, |token| {
+            Command::Recall(Recall { token, exchange, pattern, queue, subscription_id: None })
+        })
     }
 
     pub(crate) fn detach(&mut self, name: &str, consumer: u64) -> Token {
