@@ -527,6 +527,11 @@ impl Policy {
             && self.pattern.matches(&def.name)
     }
 
+    /// Whether it names a dead-letter queue for the subscriptions of topics.
+    pub fn dead_letters_topics(&self) -> bool {
+        self.apply_to == ApplyTo::Topics && self.definition.dead_letter_queue.is_some()
+    }
+
     /// Whether a queue of this name can be its dead-letter queue or its expiry queue.
     fn dead_letters_to(&self, queue: &str) -> bool {
         let Definition { dead_letter_queue, expiry_queue, .. } = &self.definition;

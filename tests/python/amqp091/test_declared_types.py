@@ -1,5 +1,7 @@
 """The types of queues and exchanges whose declarations leave them open."""
 
+from pathlib import Path
+
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
@@ -18,6 +20,19 @@ def test_a_topic_exchange_ignores_the_delayed_type(channel: BlockingChannel, nam
     channel.exchange_declare(name, "topic")
     channel.exchange_declare(name, "topic", arguments={"x-delayed-type": "topic"})
     assert channel.is_open
+
+
+def test_new_virtual_hosts_get_the_brokers_default_queue_type(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", settings={"amqp.default_queue_type": "quorum"}) as broker:
+        api(broker, "PUT", "vhosts/created", {"description": "d"})
+        api(broker, "PUT", "vhosts/own", {"default_queue_type": "classic"})
+        api(broker, "PUT", "vhosts/own", {"description": "d"})
+        exported = {"name": "exported", "metadata": {"default_queue_type": "classic"}}
+        api(broker, "POST", "definitions", {"vhosts": [{"name": "imported"}, exported]})
+        types = {it["name"]: it["default_queue_type"] for it in api(broker, "GET", "vhosts")[1]}
+    assert types == dict.fromkeys(["/", "created", "imported"], "quorum") | dict.fromkeys(
+        ["own", "exported"], "classic"
+    )
 
 
 def test_the_default_queue_type_stream(isthmus: Broker, name: str) -> None:

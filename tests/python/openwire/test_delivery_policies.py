@@ -110,3 +110,27 @@ def test_jolokia_shows_the_backlog_of_a_durable_subscription(broker: Broker) -> 
         lambda: backlogs("InactiveDurableTopicSubscribers") == [("shop:1", "sales.>", False, 3, 0)]
     )
     assert backlogs("DurableTopicSubscribers") == []
+
+
+def test_a_durable_subscription_has_the_dead_letter_queue_of_its_topic(broker: Broker) -> None:
+    def set_policy(name: str, pattern: str, apply_to: str, queue: str) -> None:
+        definition = {"dead-letter-queue": queue, "dead-letter-non-persistent": True}
+        policy = {"pattern": pattern, "apply-to": apply_to, "definition": definition}
+        api(broker, "PUT", f"policies/%2F/{name}", policy)
+
+    def refuse(client: wire.OpenWire, dead_letter_queue: str) -> None:
+        client.send("topic://billing.eu")
+        client.ack(client.receive(), wire.POISON)
+        with wire.OpenWire(broker.ports["any"]).login() as reader:
+            reader.consume(f"queue://{dead_letter_queue}")
+            reader.ack(reader.receive())
+
+    set_policy("accounts", "^jms-subscription-accounts:", "queues", "DLQ.accounts")
+    with wire.OpenWire(broker.ports["any"]).login(client_id="accounts") as client:
+        client.consume("topic://billing.eu", durable="bills")
+        set_policy("billing", r"^billing\.", "topics", "DLQ.{destination}")
+        refuse(client, "DLQ.billing.eu")
+        shown = api(broker, "GET", "queues/%2F/jms-subscription-accounts:bills")[1]
+        assert shown["effective_policy_definition"]["dead-letter-queue"] == "DLQ.{destination}"
+        api(broker, "DELETE", "policies/%2F/billing")
+        refuse(client, "DLQ.accounts")

@@ -44,6 +44,8 @@ pub(crate) struct Existing {
     pub(crate) reserved_users: HashMap<String, String>,
     /// Whether bridges and upstreams without an owner are started.
     pub(crate) starts_links: bool,
+    /// For new virtual hosts.
+    pub(crate) default_queue_type: Option<Arc<str>>,
 }
 
 /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
@@ -170,7 +172,7 @@ impl Checker {
         let mut plan = Plan::default();
         if let Some(own) = own {
             self.skip_broker_sections(&mut document);
-            let checked = self.describe(&own);
+            let checked = self.describe(&own, false);
             self.left_out.extend(checked.err());
             plan.settings = vec![mem::take(&mut self.properties)];
         } else {
@@ -277,19 +279,23 @@ impl Checker {
         // One that is there need not be declared again.
         let is_new = self.existing.vhosts.insert(Arc::clone(&name));
         // It is declared also if a property is wrong.
-        let described = self.describe(entry);
+        let described = self.describe(entry, is_new);
         self.left_out.extend(described.err());
         Ok(is_new.then_some(Change::Manage(ManageOp::DeclareVhost { name })))
     }
 
     /// Sets the properties of a virtual host that an entry has.
-    fn describe(&mut self, entry: &Value) -> Result<(), LeftOut> {
+    fn describe(&mut self, entry: &Value, is_new: bool) -> Result<(), LeftOut> {
         const SECTION: &str = "vhosts";
         self.left_out.extend(unsupported::tracing(entry));
         let (name, Value::Object(given)) = (name(SECTION, entry)?, entry) else { return Ok(()) };
         let key = vhost::key(name);
         let before = self.existing.vhost_properties.get(&key).map(|table| &**table);
-        let merged = vhost::merged(name, before, given).map_err(|error| {
+        let mut given = given.clone();
+        if let Some(kind) = self.existing.default_queue_type.as_ref().filter(|_| is_new) {
+            vhost::fill_in_queue_type(&mut given, kind);
+        }
+        let merged = vhost::merged(name, before, &given).map_err(|error| {
             LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
         if merged.as_ref() != before {

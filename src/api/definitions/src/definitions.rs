@@ -26,6 +26,8 @@ pub struct Definitions {
     pub links: Option<Arc<dyn Links>>,
     /// Whether new bridges and upstreams run. Otherwise they are imported paused.
     pub starts_links: bool,
+    /// The default queue type of new virtual hosts that name none.
+    pub default_queue_type: Option<Arc<str>>,
     /// Whether a new user gets the sessions of an earlier one with its name.
     pub adopts_sessions: bool,
     /// Whom the audit log names for changes; `None` for the broker itself.

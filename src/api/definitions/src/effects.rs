@@ -62,6 +62,19 @@ fn joined<'t>(
             }
         }
     }
+    if let Some(topic) = &policies.topic
+        && let Some(table) =
+            table_of(&SettingKey::of_vhost(SettingKind::Policy, vhost, &topic.name))
+        && let Some(Value::Map(definition)) = table.get("definition")
+    {
+        // Of its keys, only those about dead letters concern the queue.
+        let is_set = |key: &str| {
+            matches!(key.strip_prefix("dead-letter-"), Some("queue" | "expired" | "non-persistent"))
+        };
+        joined.retain(|key, _| key != "expiry-queue" && !is_set(key));
+        let keys = definition.0.iter().filter(|(key, _)| is_set(key));
+        joined.extend(keys.map(|(key, value)| (key.clone(), convert::json(value))));
+    }
     joined
 }
 

@@ -127,6 +127,7 @@ impl Definitions {
             hashing,
             reserved_users,
             starts_links: self.starts_links,
+            default_queue_type: self.default_queue_type.clone(),
         })
     }
 }

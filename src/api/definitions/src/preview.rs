@@ -27,6 +27,7 @@ pub fn preview(
     let existing = Existing {
         reserved_users: Default::default(),
         starts_links: false,
+        default_queue_type: None,
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
         directory: Arc::new(Directory::default()),

@@ -32,6 +32,7 @@ fn start() -> Definitions {
         aws: None,
         links: None,
         starts_links: false,
+        default_queue_type: None,
         adopts_sessions: false,
         author: None,
     }

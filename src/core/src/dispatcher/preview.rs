@@ -156,7 +156,7 @@ fn lost_dead_lettering(
             let exchange = options.dead_letter_exchange.as_ref().map(|name| (name, key));
             // A named queue is created on demand, so only what it accepts matters.
             let named = queue.dead_letter_template_in(policies, reason);
-            let takes_all = policies.definition().is_some_and(|it| !it.discards_non_persistent);
+            let takes_all = policies.dead_letters().is_some_and(|it| !it.discards_non_persistent);
             (exchange, named.map(|_| takes_all))
         });
         let is_kept = is.1 >= was.1 && (is.0 == was.0 && !is_rerouted || was.0.is_none());

@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
-use isthmus_model::jms::is_pattern;
+use isthmus_model::jms::{SUBSCRIBED_TOPICS, is_pattern};
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
     Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value, attributes,
@@ -26,7 +26,7 @@ use isthmus_model::{
 use isthmus_pattern::Pattern;
 
 use super::internal::MeshScopes;
-use super::names::{durable_queue, may_overlap};
+use super::names::{durable_queue, may_overlap, subscribed_topic};
 use super::retry::RETRY_MAX_MS;
 use super::topic_moves::TopicMoves;
 use super::{
@@ -62,6 +62,8 @@ pub struct Effective {
     pub policy: Option<Arc<NamedPolicy>>,
     /// Its operator policy.
     pub operator: Option<Arc<NamedPolicy>>,
+    /// For a JMS subscription, the policy of its topic, if that names a dead-letter queue.
+    pub topic: Option<Arc<NamedPolicy>>,
     /// The queue holds messages in transit, and the operator policy is a catch-all: that may limit
     /// its size, but not discard messages.
     pub operator_keeps_messages: bool,
@@ -70,11 +72,11 @@ pub struct Effective {
 impl Effective {
     /// None at all.
     pub const NONE: Effective =
-        Effective { policy: None, operator: None, operator_keeps_messages: false };
+        Effective { policy: None, operator: None, topic: None, operator_keeps_messages: false };
 
     /// Whether there is one.
     pub fn are_any(&self) -> bool {
-        self.policy.is_some() || self.operator.is_some()
+        self.policy.is_some() || self.operator.is_some() || self.topic.is_some()
     }
 
     /// The names of the policy and the operator policy.
@@ -167,6 +169,11 @@ impl Effective {
     #[inline]
     pub(crate) fn definition(&self) -> Option<&Definition> {
         self.policy.as_ref().map(|named| &named.policy.definition)
+    }
+
+    /// The definition whose dead-letter queue and expiry queue apply. A topic's comes first.
+    pub fn dead_letters(&self) -> Option<&Definition> {
+        self.topic.as_ref().or(self.policy.as_ref()).map(|named| &named.policy.definition)
     }
 
     /// How its policy has a queue deliver.
@@ -371,6 +378,7 @@ impl Policies {
     /// Gives a policy a value or none. One that makes no sense counts as none.
     pub fn set(&mut self, key: &SettingKey, value: Option<&Arc<Table>>) -> Changed {
         let policy = value.and_then(|value| Policy::parse(key.kind, value).ok());
+        let had_topics = self.topics.contains_key(&key.vhost);
         let lists = self.vhosts.entry(Arc::clone(&key.vhost)).or_default();
         let list = &mut lists[usize::from(key.kind == SettingKind::OperatorPolicy)];
         let (mut of_exchanges, mut has_exchange_keys, mut of_virtual_topics) =
@@ -406,6 +414,7 @@ impl Policies {
             now: named,
             concerns_exchanges: of_exchanges && has_exchange_keys,
             of_virtual_topics,
+            of_topics: had_topics || self.topics.contains_key(&key.vhost),
         }
     }
 
@@ -443,6 +452,7 @@ impl Policies {
         Effective {
             policy: first(policies),
             operator: first(operator),
+            topic: None,
             operator_keeps_messages: false,
         }
     }
@@ -465,6 +475,10 @@ impl Policies {
             .operator
             .as_ref()
             .is_some_and(|named| named.policy.catches_buffer(def, class));
+        if class.is_some_and(Internal::is_jms_subscription) && self.topics.contains_key(vhost) {
+            let named = subscribed_topic(def).and_then(|topic| self.of_topic(vhost, &topic));
+            effective.topic = named.filter(|named| named.policy.dead_letters_topics());
+        }
         effective
     }
 
@@ -513,6 +527,8 @@ pub struct Changed {
     pub concerns_exchanges: bool,
     /// Whether a policy of its virtual host has or had `virtual-topic-prefix`.
     of_virtual_topics: bool,
+    /// Whether its virtual host has or had a policy for topics.
+    of_topics: bool,
 }
 
 impl Changed {
@@ -530,7 +546,9 @@ impl Changed {
     /// changed policy only, so that it is cheap however many others there are.
     pub fn may_concern(&self, def: &QueueDef, before: &Effective) -> bool {
         let current = before.of(self.key.kind);
+        // Any policy of topics can hide one that names a dead-letter queue, or uncover it.
         if current.is_some_and(|current| current.name == self.key.name)
+            || self.of_topics && def.arguments.get(SUBSCRIBED_TOPICS).is_some()
             || self.of_virtual_topics && is_pattern(&def.name)
         {
             return true;

@@ -9,6 +9,10 @@ use super::{ApplyTo, Definition, MS_MAX, PolicyError, invalid};
 /// Artemis's default property for the key of a last-value queue.
 const LAST_VALUE_KEY: &str = "_AMQ_LVQ_NAME";
 
+/// The keys that a topic's policy sets for its durable subscriptions.
+const DEAD_LETTER_KEYS: [&str; 3] =
+    ["dead-letter-queue", "dead-letter-expired", "dead-letter-non-persistent"];
+
 /// Empty queues are checked once a second at most.
 const EMPTY_MS_MIN: u64 = 1000;
 
@@ -104,7 +108,9 @@ impl Definition {
 /// Refuses a key that has no effect on what its policy applies to.
 pub(super) fn check_scope(key: &str, is_jms: bool, apply_to: ApplyTo) -> Result<(), PolicyError> {
     let scope = match apply_to {
-        ApplyTo::Topics if !key.starts_with("forward-") => "topics",
+        ApplyTo::Topics if !key.starts_with("forward-") && !DEAD_LETTER_KEYS.contains(&key) => {
+            "topics"
+        }
         ApplyTo::Exchanges if is_jms => "exchanges",
         _ => return Ok(()),
     };

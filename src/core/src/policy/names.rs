@@ -98,7 +98,7 @@ impl NameTemplate {
 }
 
 /// The first topic of a JMS subscription.
-fn subscribed_topic(def: &QueueDef) -> Option<String> {
+pub(super) fn subscribed_topic(def: &QueueDef) -> Option<String> {
     let Value::List(topics) = def.arguments.get(SUBSCRIBED_TOPICS)? else { return None };
     Some(topics.first()?.as_str()?.strip_prefix("/topic/")?.replace("%25", "%"))
 }

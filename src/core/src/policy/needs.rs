@@ -69,11 +69,18 @@ impl Policy {
             ("dead-letter-queue", &definition.dead_letter_queue),
             ("expiry-queue", &definition.expiry_queue),
         ];
+        // The queues of a topic's subscriptions are not named after it.
+        let any = Names::StartingWith(String::new());
         for matched in self.pattern.names() {
             for (key, template) in templates {
                 let Some(template) = template else { continue };
-                add(key, Action::Read, false, matched.clone());
-                add(key, Action::Write, false, template.names(&matched));
+                add(key, Action::Read, self.apply_to == ApplyTo::Topics, matched.clone());
+                add(
+                    key,
+                    Action::Write,
+                    false,
+                    template.names(if self.dead_letters_topics() { &any } else { &matched }),
+                );
             }
             if definition.forward_to.is_some() {
                 add("forward-to", Action::Read, self.apply_to == ApplyTo::Topics, matched.clone());
@@ -154,6 +161,8 @@ impl Policy {
         // A subscriber of a matching topic may have other topics too.
         let limit = definition.delivery.pending_max;
         needs.extend(limit.map(|_| Need::read_everything("pending-message-limit")));
+        needs
+            .extend(self.dead_letters_topics().then(|| Need::read_everything("dead-letter-queue")));
         needs
     }
 

@@ -10,7 +10,8 @@ use crate::{Disk, Error, Files, Origin, Outcome, Plan, SourceFile};
 use crate::{activemq, artemis, elasticmq, mosquitto, rabbitmq};
 
 /// Where installations keep their configuration, in the order of the search.
-const SUBFOLDERS: [&str; 6] = ["conf", "etc", "config", "etc/rabbitmq", "etc/mosquitto", "conf.d"];
+const SUBFOLDERS: [&str; 7] =
+    ["conf", "etc", "config", "etc/rabbitmq", "etc/mosquitto", "conf.d", "etc/rabbitmq/conf.d"];
 
 /// How the names begin of the files that vendors ship for their JVM, log and web console.
 const VENDOR_FILES: [&str; 15] = [
@@ -103,7 +104,10 @@ impl Kind {
         }?;
         plan.kind = Some(self);
         plan.note_console_websockets(&found[0].origin());
-        for file in found.iter().filter(|file| file.text.trim().is_empty()) {
+        for file in found
+            .iter()
+            .filter(|file| file.text.trim().is_empty() && files.disk.is_file(&file.path))
+        {
             let detail = "is empty; check that it was copied completely";
             plan.note(Outcome::Changed, file.origin(), format!("file {}", file.name()), detail);
         }
@@ -198,8 +202,11 @@ fn plan_folder(
     others: &[Entry],
     files: &Files<'_>,
 ) -> Result<Plan, Error> {
-    let found: Vec<_> =
+    let mut found: Vec<_> =
         own.into_iter().filter_map(|entry| entry.file.transpose()).collect::<Result<_, _>>()?;
+    if kind == Kind::RabbitMq {
+        found.extend(rabbitmq::implied_main_file(&found, files));
+    }
     let disk = Recording { disk: files.disk, read: RefCell::default() };
     let mut plan = kind.plan(&found, &Files { disk: &disk, variables: files.variables.clone() })?;
     let read = disk.read.into_inner();

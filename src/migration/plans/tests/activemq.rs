@@ -221,13 +221,25 @@ fn a_list_of_queues_is_ranked_as_one_name() {
 }
 
 #[test]
-fn a_topic_entry_that_overrides_the_one_for_all_topics_is_reported() {
+fn topic_entries_keep_their_own_dead_letter_strategies() {
     let plan = planned(&policy_map(
         "<policyEntry topic='a'/><policyEntry topic='>' topicPrefetch='5'><deadLetterStrategy>
-           <sharedDeadLetterStrategy processExpired='false'/></deadLetterStrategy></policyEntry>",
+           <sharedDeadLetterStrategy processExpired='false'/></deadLetterStrategy></policyEntry>
+         <policyEntry topic='b.>'><deadLetterStrategy>
+           <individualDeadLetterStrategy topicPrefix='DLQ.'/></deadLetterStrategy></policyEntry>
+         <policyEntry topic='c' prioritizedMessages='true'/>",
     ));
-    assert_eq!(item(&plan, "policyEntry topic >").outcome, Same);
-    assert_eq!(item(&plan, "policyEntry topic a").outcome, Manual);
+    for (names, outcome) in [(">", Same), ("a", Same), ("b.>", Same), ("c", Manual)] {
+        assert_eq!(item(&plan, &format!("policyEntry topic {names}")).outcome, outcome, "{names}");
+    }
+    let of = |name: &str| {
+        let found = section(&plan, "policies").iter().find(|policy| policy["name"] == name);
+        let keys = &found.expect("a policy")["definition"];
+        json!([keys["dead-letter-queue"], keys["dead-letter-expired"]])
+    };
+    assert_eq!(of("subscriptions"), json!(["ActiveMQ.DLQ", false]));
+    assert_eq!(of("topics:a"), json!(["ActiveMQ.DLQ", true]));
+    assert_eq!(of("topics:b.>"), json!(["DLQ.{destination}", true]));
 }
 
 #[test]

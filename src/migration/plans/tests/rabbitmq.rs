@@ -64,6 +64,38 @@ fn prometheus_keys_become_its_listeners_and_settings() {
 }
 
 #[test]
+fn conf_d_needs_no_main_file() {
+    for (folder, beside) in [("", "README"), ("", "enabled_plugins"), ("etc/rabbitmq/", "README")] {
+        let names = ["conf.d/10.conf", "conf.d/20.conf", "conf.d/30.off", beside];
+        let names = names.map(|name| format!("{folder}{name}"));
+        let texts = ["heartbeat = 1\nchannel_max = 7", "heartbeat = 2", "heartbeat = 3", "[]."];
+        let plan = plan(&Vec::from_iter(names.iter().map(String::as_str).zip(texts)));
+        assert_eq!(setting(&plan, "amqp.heartbeat"), "2s", "{names:?}");
+        assert_eq!(setting(&plan, "limits.channels_max"), 7);
+    }
+}
+
+#[test]
+fn the_default_queue_type_applies_to_virtual_hosts_without_their_own() {
+    let vhosts = json!({ "vhosts": [
+        { "name": "a", "metadata": { "default_queue_type": "undefined" } },
+        { "name": "b", "metadata": { "default_queue_type": "classic" } },
+    ] });
+    let (settings, definitions) = ("default_queue_type = quorum", vhosts.to_string());
+    let plan = plan(&[("rabbitmq.conf", settings), ("definitions.json", &definitions)]);
+    assert_eq!(setting(&plan, "amqp.default_queue_type"), "quorum");
+    let types =
+        defined(&plan, "vhosts").iter().map(|it| json!([it["name"], it["default_queue_type"]]));
+    assert_eq!(
+        Value::from_iter(types),
+        json!([["a", "quorum"], ["b", "classic"], ["/", "quorum"]])
+    );
+    let outcome = |text| item(&conf(text), "default_queue_type").outcome;
+    assert_eq!(outcome("default_queue_type = classic"), Outcome::Unverified);
+    assert_eq!(outcome("default_queue_type = lazy"), Outcome::Manual);
+}
+
+#[test]
 fn later_files_override_earlier_ones() {
     let files = [
         (

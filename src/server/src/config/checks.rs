@@ -22,6 +22,13 @@ pub(super) fn vhost_name(name: &str) -> Result<(), String> {
     }
 }
 
+pub(super) fn queue_type(kind: &str) -> Result<(), String> {
+    match kind {
+        "classic" | "quorum" | "stream" => Ok(()),
+        _ => Err("must be \"classic\", \"quorum\" or \"stream\"".to_owned()),
+    }
+}
+
 pub(super) fn not_empty(path: &Path) -> Result<(), String> {
     if path.as_os_str().is_empty() { Err("must not be empty".to_owned()) } else { Ok(()) }
 }

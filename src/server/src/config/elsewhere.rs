@@ -2,7 +2,7 @@
 
 /// Keys and sections of `rabbitmq.conf` and the like, each with what to use instead. A section
 /// stands for everything in it.
-const ELSEWHERE: [(&str, &str); 54] = [
+const ELSEWHERE: [(&str, &str); 55] = [
     ("auth_backends", "`auth.backends`"),
     ("auth_cache", "`auth.http.cache` or `auth.ldap.cache`"),
     ("auth_http", "[auth.http]"),
@@ -17,6 +17,7 @@ const ELSEWHERE: [(&str, &str); 54] = [
     ("connection_max", "`limits.connections_max`"),
     ("default_pass", "the environment variable ISTHMUS_DEFAULT_PASS"),
     ("default_permissions", "`definitions.file` for the first users, or the management API"),
+    ("default_queue_type", "`amqp.default_queue_type`"),
     ("default_user", "the environment variable ISTHMUS_DEFAULT_USER"),
     ("default_vhost", "`amqp.default_vhost`"),
     ("definitions.local", "`definitions.file`"),

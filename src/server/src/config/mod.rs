@@ -382,6 +382,9 @@ settings! {
         heartbeat: TimeSpan = "60s", range("0s"..="65535s");
         /// The virtual host of clients that name none. It is created if there is no other.
         default_vhost: String = "/", check(|name| vhost_name(name));
+        /// The default queue type that a new virtual host gets unless it names one: "classic", "quorum"
+        /// or "stream". Existing virtual hosts keep theirs.
+        default_queue_type: String = "classic", check(|kind| checks::queue_type(kind));
         /// Enables the exchange amq.rabbitmq.event in this virtual host. Users who may read it see
         /// the connections, consumers, queues and users of all virtual hosts.
         event_exchange_vhost: String = "", check(|name| checks::empty_or(name, vhost_name));

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use isthmus_auth::{GUEST, HashError, KeyRing, Permission, RingError, RingState, User};
 use isthmus_broker::{Broker, Client};
-use isthmus_contract::model::{CommandError, SettingKey, SettingKind, Table};
+use isthmus_contract::model::{
+    CommandError, SettingKey, SettingKind, Table, VHOST_QUEUE_TYPE, Value,
+};
 use isthmus_contract::{Command, ManageOp};
+use isthmus_model::internal::Internal;
 
 use super::Rights;
 use crate::config::{Backend, Config};
@@ -69,6 +72,9 @@ pub(crate) async fn create(
     if let Some(vhost) = &config.default_user.vhost {
         manage(&operator, ManageOp::DeclareVhost { name: vhost.as_str().into() }).await?;
     }
+    for vhost in config.default_user.vhost.iter().chain([&config.amqp.default_vhost]) {
+        set_queue_type(broker, &operator, vhost, &config.amqp.default_queue_type).await?;
+    }
     let Some((name, password)) = login(config) else { return Ok(()) };
     // A salvage may have lost the default virtual host together with the users.
     let default: Arc<str> = Arc::from(&*config.amqp.default_vhost);
@@ -98,6 +104,31 @@ pub(crate) async fn create(
     set(&operator, SettingKey::global(SettingKind::User, name), user.table()).await?;
     set(&operator, done, Table::default()).await?;
     log_created(config);
+    Ok(())
+}
+
+/// Gives one of the first virtual hosts the default queue type, unless it is in use already.
+async fn set_queue_type(
+    broker: &Broker,
+    operator: &Client,
+    vhost: &str,
+    kind: &str,
+) -> Result<(), CreateError> {
+    if kind == "classic" {
+        return Ok(());
+    }
+    let key = SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "");
+    let asked = key.clone();
+    let is_new = broker.inspect(move |leader| {
+        // The first virtual host may not be committed yet.
+        let queues = leader.dispatcher().topology().queues(&asked.vhost);
+        leader.ledger().settings().get(&asked).is_none()
+            && queues.is_ok_and(|all| all.iter().all(|queue| Internal::of(&queue.def).is_some()))
+    });
+    if is_new.await == Some(true) {
+        let properties = Table(vec![(VHOST_QUEUE_TYPE.to_owned(), Value::String(kind.to_owned()))]);
+        set(operator, key, properties).await?;
+    }
     Ok(())
 }
 

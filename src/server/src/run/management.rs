@@ -97,6 +97,7 @@ impl Management {
         api.set_metrics(stats.clone());
         api.set_log_filter(Box::new(crate::log_filter::ProcessFilter));
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
+        api.set_default_queue_type(&config.amqp.default_queue_type);
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
         let router =
             isthmus_admin::router(admin.clone(), super::console::files(), Some(Arc::clone(&api)));

@@ -46,6 +46,15 @@ fn default_description(vhost: &str) -> &'static str {
     if vhost == "/" { "Default virtual host" } else { "" }
 }
 
+/// Gives the properties of a new virtual host the broker's default queue type, unless they have one.
+pub fn fill_in_queue_type(given: &mut Map<String, Value>, default: &str) {
+    let nested = given.get(METADATA).and_then(|metadata| metadata.get(VHOST_QUEUE_TYPE));
+    let is_set =
+        |kind: &&Value| !kind.is_null() && !matches!(kind.as_str(), Some("" | "undefined"));
+    let own = given.get(VHOST_QUEUE_TYPE).into_iter().chain(nested).find(is_set).cloned();
+    given.insert(VHOST_QUEUE_TYPE.to_owned(), own.unwrap_or_else(|| default.into()));
+}
+
 /// The properties of `vhost` once those that `given` has are set; `None` if all are the default.
 /// `given` is the body of a request, or an entry of a document of definitions.
 ///

@@ -19,7 +19,7 @@ impl Queue {
     }
 
     fn dead_letter_policy_in<'p>(&self, policies: &'p Effective) -> Option<&'p Definition> {
-        let definition = policies.definition()?;
+        let definition = policies.dead_letters()?;
         (!matches!(self.def.lifetime, Lifetime::Exclusive(_))).then_some(definition)
     }
 
@@ -41,7 +41,7 @@ impl Queue {
 
     /// Whether its policy discards expired messages.
     pub(super) fn discards_expired(&self) -> bool {
-        self.policies().definition().is_some_and(|policy| policy.discards_expired)
+        self.policies().dead_letters().is_some_and(|policy| policy.discards_expired)
     }
 
     /// The name of the queue for messages that leave for this cause.

@@ -84,6 +84,11 @@ impl Declarations<'_> {
                 if policy.definition().discards_undeliverable.is_some() {
                     ledger.formats().check_newest("the policy key 'undeliverable'")?;
                 }
+                if policy.dead_letters_topics() {
+                    ledger
+                        .formats()
+                        .check_newest("the policy key 'dead-letter-queue' for topics")?;
+                }
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),

@@ -117,6 +117,8 @@ pub struct Shared {
     pub(crate) searching: Arc<Mutex<()>>,
     /// The virtual host of JMS clients that name none.
     pub(crate) jms_vhost: OnceLock<Arc<str>>,
+    /// For new virtual hosts.
+    pub(crate) default_queue_type: OnceLock<Arc<str>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     pub(crate) changing: Arc<Mutex<()>>,
@@ -186,6 +188,7 @@ impl Api {
             mqtt: OnceLock::new(),
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),
+            default_queue_type: OnceLock::new(),
             changing: Arc::default(),
             logging_out: Mutex::default(),
             importing: Arc::default(),

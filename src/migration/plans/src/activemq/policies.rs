@@ -14,6 +14,9 @@ use crate::{Outcome, Plan};
 /// The queues that hold topic subscriptions. Entries for queues must not apply to them.
 const SUBSCRIPTIONS: &str = "^(?:(?:jms|stomp|mqtt)-subscription-|mqtt-shared-)";
 
+/// Where ActiveMQ puts dead letters by default.
+const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
+
 /// Above that of any wildcard.
 const SUBSCRIPTIONS_PRIORITY: usize = 100;
 
@@ -59,6 +62,8 @@ pub(super) struct Entries {
     entries: Vec<Entry>,
     /// What the entries for all topics say about subscriptions.
     subscriptions: [Definition; 2],
+    /// Whether the entry for all topics has a dead-letter strategy.
+    has_topic_strategy: bool,
 }
 
 /// The entries of a map, each with whether it is the default.
@@ -171,19 +176,30 @@ impl Entries {
         let subject = format!("policyEntry topic {names}");
         // Topics are not objects, so there is nothing to delete.
         idle_timeout(node);
-        let definition = consumers::of_consumers(node, "topic", plan);
+        let mut definition = consumers::of_consumers(node, "topic", plan);
         let mut backlog = consumers::of_backlog(node);
-        backlog.extend(self.dead_letters(node, "topic", false, &subject, plan));
-        if names == Wildcard::ALL {
+        let dead_letters = self.dead_letters(node, "topic", false, &subject, plan);
+        let shared = &self.subscriptions[0];
+        let is_as_shared =
+            backlog.iter().eq(shared.iter().filter(|(key, _)| !is_dead_letter_key(key)));
+        let is_for_all = names == Wildcard::ALL;
+        if is_for_all {
+            self.has_topic_strategy = !dead_letters.is_empty();
+            backlog.extend(dead_letters);
             self.subscriptions[0].clone_from(&backlog);
+        } else if dead_letters.is_empty() && self.has_topic_strategy {
+            // An entry inherits nothing, so ActiveMQ uses its default strategy.
+            definition.extend(dead_letter_keys(DEAD_LETTER_QUEUE, true, false));
+        } else {
+            definition.extend(dead_letters);
         }
-        if backlog == self.subscriptions[0] {
+        if is_for_all || is_as_shared {
             let detail = describe(definition.keys().chain(backlog.keys()));
             node.note(plan, Outcome::Same, subject, detail);
         } else {
-            let detail = "For dead letters, priorities and expiry scans, these subscriptions get \
-                          the settings for all topics, because policies match them by client id. \
-                          Set those of this entry in a policy for ^jms-subscription-CLIENT:.";
+            let detail = "For priorities and expiry scans, these subscriptions get the settings for \
+                          all topics, because policies match them by client id. Set those of this \
+                          entry in a policy for ^jms-subscription-CLIENT:.";
             node.note(plan, Outcome::Manual, subject, detail);
         }
         self.add_of(node, Source::TopicEntry, names, definition);
@@ -205,7 +221,7 @@ impl Entries {
             (Some(node), _) => {
                 let queue = node.all(&["deadLetterQueue", "queue"]).pop();
                 let name = queue.and_then(|queue| queue.value("physicalName"));
-                (node, name.unwrap_or("ActiveMQ.DLQ"), "", "")
+                (node, name.unwrap_or(DEAD_LETTER_QUEUE), "", "")
             }
             (_, Some(node)) => {
                 let [queue_prefix, queue_suffix, topic_prefix, topic_suffix] =
@@ -269,15 +285,11 @@ impl Entries {
                 "For its expiration, set message-ttl on the dead-letter queues.",
             ),
         }
-        let keys: [(_, Value); 3] = [
-            ("dead-letter-queue", format!("{prefix}{variable}{suffix}").into()),
-            ("dead-letter-expired", node.flag("processExpired").unwrap_or(true).into()),
-            (
-                "dead-letter-non-persistent",
-                node.flag("processNonPersistent").unwrap_or(false).into(),
-            ),
-        ];
-        keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+        dead_letter_keys(
+            &format!("{prefix}{variable}{suffix}"),
+            node.flag("processExpired").unwrap_or(true),
+            node.flag("processNonPersistent").unwrap_or(false),
+        )
     }
 
     fn read_redelivery(&mut self, node: &Node, is_default: bool, plan: &mut Plan) {
@@ -337,6 +349,19 @@ impl Entries {
     }
 }
 
+fn dead_letter_keys(queue: &str, takes_expired: bool, takes_non_persistent: bool) -> Definition {
+    let keys: [(_, Value); 3] = [
+        ("dead-letter-queue", queue.into()),
+        ("dead-letter-expired", takes_expired.into()),
+        ("dead-letter-non-persistent", takes_non_persistent.into()),
+    ];
+    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+fn is_dead_letter_key(key: &str) -> bool {
+    key.starts_with("dead-letter-")
+}
+
 /// The milliseconds after which an entry deletes idle destinations.
 fn idle_timeout(entry: &Node) -> Option<i64> {
     let [ms, misspelt] =
@@ -373,7 +398,7 @@ fn merged(chosen: &[&Entry]) -> Definition {
         .iter()
         .any(|entry| matches!(entry.source, Source::DeadLetterQueue | Source::DeadLetterExpiration))
     {
-        definition.retain(|key, _| !key.starts_with("dead-letter-"));
+        definition.retain(|key, _| !is_dead_letter_key(key));
     }
     definition
 }

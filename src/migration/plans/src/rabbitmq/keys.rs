@@ -111,7 +111,7 @@ const GROUPS: &[Group] = &[
         "is not imported; Isthmus keeps its default",
         "heartbeat {,initial_}frame_max {channel,connection}_max max_message_size \
          {,ssl_}handshake_timeout vm_memory_high_watermark.{relative,absolute} \
-         disk_free_limit.absolute total_memory_available_override_value cluster_name \
+         disk_free_limit.absolute total_memory_available_override_value cluster_name default_queue_type \
          mqtt.{vhost,exchange,prefetch,subscription_ttl,max_session_expiry_interval_seconds} \
          mqtt.{max_packet_size_authenticated,topic_alias_maximum} stomp.default_vhost \
          stream.{frame_max,heartbeat,advertised_host,advertised_port,advertised_tls_port} \
@@ -236,7 +236,7 @@ const GROUPS: &[Group] = &[
     Group(
         Manual,
         "set it on the virtual hosts, users or policies themselves",
-        "default_{queue_type,limits.*,policies.*,users.*} \
+        "default_{limits.*,policies.*,users.*} \
          channel_max_per_node consumer_max_per_channel ranch_connection_max max_connections \
          web_{mqtt,stomp}.max_connections vhost_max cluster_{queue,exchange}_limit",
     ),

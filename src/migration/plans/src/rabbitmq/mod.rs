@@ -26,6 +26,7 @@ pub use running::plan_running;
 pub use users::REMOTE_GUEST;
 
 use self::source::Source;
+pub(crate) use self::source::implied_main_file;
 use crate::{Error, Files, Outcome, Plan, SourceFile, WiderAccess};
 
 pub(crate) fn detects(file: &SourceFile) -> bool {

@@ -2,11 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use isthmus_definitions::objects::vhost;
 use isthmus_definitions::{Document, LeftOut, LeftOutCode, paused_kind, preview};
 use serde_json::{Map, Value, json};
 
 use super::definitions::{Object, SECTIONS};
-use super::settings::EVENT_EXCHANGE;
+use super::settings::{EVENT_EXCHANGE, default_queue_type};
 use super::source::{Source, is_name};
 use super::{permissions, queues};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported, Unverified};
@@ -62,10 +63,13 @@ pub(super) fn plan(
 /// Adds the objects that RabbitMQ has without a definition, or defines elsewhere.
 pub(super) fn add_implied(objects: &mut Vec<Object>, source: &Source) {
     let mut implied = Vec::new();
+    let queue_type = default_queue_type(source);
     for name in HashSet::from(["/", source.default_vhost()]) {
         let is_defined =
             objects.iter().any(|object| object.is("vhosts") && object.text("name") == name);
-        if !is_defined && objects.iter().any(|object| object.text("vhost") == name) {
+        let needs_type = queue_type.is_some() && name == source.default_vhost();
+        if !is_defined && (needs_type || objects.iter().any(|object| object.text("vhost") == name))
+        {
             implied.push(Object::new("vhosts", json!({ "name": name }), source.origin.clone()));
         }
     }
@@ -87,6 +91,12 @@ pub(super) fn add_implied(objects: &mut Vec<Object>, source: &Source) {
     }
     implied.sort_by_key(Object::subject);
     objects.append(&mut implied);
+    let Some(queue_type) = queue_type else { return };
+    // The first virtual host exists before the import, and a plan's files are also imported by hand.
+    let vhosts = objects.iter_mut().filter(|object| object.is("vhosts"));
+    for properties in vhosts.filter_map(|object| object.value.as_object_mut()) {
+        vhost::fill_in_queue_type(properties, queue_type);
+    }
 }
 
 /// `rabbitmqctl` writes some objects as lists of pairs.

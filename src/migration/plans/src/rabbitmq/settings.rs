@@ -49,8 +49,23 @@ pub(super) fn event_vhost(source: &Source) -> Option<&str> {
         .then(|| named.unwrap_or(source.default_vhost()))
 }
 
+/// The type of queues that neither have one nor get one from their virtual host, unless it is classic.
+pub(super) fn default_queue_type(source: &Source) -> Option<&'static str> {
+    let entry = source.get("default_queue_type")?;
+    // `advanced.config` can name the type's module.
+    let kind = entry.parsed("classic, quorum or stream", |text| {
+        let name = text.trim_start_matches("rabbit_").trim_end_matches("_queue");
+        ["classic", "quorum", "stream"].into_iter().find(|kind| *kind == name)
+    })?;
+    entry.say(Outcome::Same, "becomes amqp.default_queue_type");
+    (kind != "classic").then_some(kind)
+}
+
 pub(super) fn plan(source: &Source, plan: &mut Plan) {
     defaults(source, plan);
+    if let Some(kind) = default_queue_type(source) {
+        plan.set("amqp.default_queue_type", kind);
+    }
     let relaxed = source.get("quorum_queue.property_equivalence.relaxed_checks_on_redeclaration");
     if let Some(entry) = relaxed {
         entry.set(plan, "amqp.relaxed_quorum_redeclaration", entry.flag() == Some(true));

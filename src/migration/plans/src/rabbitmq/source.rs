@@ -315,6 +315,28 @@ pub(super) fn listed(directory: &Path, suffix: &str, files: &Files<'_>) -> Vec<P
     paths
 }
 
+/// An empty `rabbitmq.conf` for a folder that has `conf.d` and no main file. RabbitMQ reads the same
+/// files with and without it.
+pub(crate) fn implied_main_file(found: &[SourceFile], files: &Files<'_>) -> Option<SourceFile> {
+    let folder = found.first()?.path.parent()?;
+    let (folder, has_main) = match folder.ends_with("conf.d") {
+        true => (folder.parent()?, false),
+        false => {
+            let is_main = |file: &SourceFile| {
+                file.name().starts_with("rabbitmq.conf") || format(file) == Some(Format::Conf)
+            };
+            (folder, found.iter().any(is_main))
+        }
+    };
+    let has_fragments = match files.disk.list(&folder.join("conf.d")) {
+        Ok(paths) => paths.iter().any(|path| path.extension().is_some_and(|it| it == "conf")),
+        // The plan then reports it.
+        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+    };
+    let path = folder.join("rabbitmq.conf");
+    (has_fragments && !has_main && !files.disk.is_file(&path)).then(|| SourceFile::new(path, ""))
+}
+
 /// The files that RabbitMQ reads together with its main file.
 fn companions(main: &SourceFile, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>, Error> {
     let beside = |name| main.path.with_file_name(name);

@@ -51,6 +51,7 @@ impl Api {
             aws: self.aws_definitions.get().cloned(),
             links: links::of(self),
             starts_links: false,
+            default_queue_type: self.default_queue_type.get().cloned(),
             adopts_sessions: false,
             author: request::author(),
         })

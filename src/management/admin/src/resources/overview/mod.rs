@@ -128,7 +128,7 @@ async fn overview(
         erlang_full_version: ERLANG_VERSION.into(),
         cluster_tags: api.cluster_tags().unwrap_or_default(),
         node_tags: Object::new(),
-        default_queue_type: "classic".into(),
+        default_queue_type: api.default_queue_type.get().map_or("classic", |kind| kind).into(),
         is_op_policy_updating_enabled: true,
         cluster_name: api.cluster_name(),
         node: api.node_name(),

@@ -123,7 +123,7 @@ async fn put(
     WithSchema(body, _): WithSchema<Body<Option<Object>>, PutVhost>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let body = body.0?.unwrap_or_default();
+    let mut body = body.0?.unwrap_or_default();
     // Nothing is created if a property is invalid.
     vhost::merged(&vhost, None, &body)?;
     let is_new = declare(&api, &vhost).await?;
@@ -134,8 +134,18 @@ async fn put(
         let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, creator);
         api.set(key, Some(isthmus_auth::Permission::table(".*", ".*", ".*"))).await?;
     }
+    if let Some(kind) = api.default_queue_type.get().filter(|_| is_new) {
+        vhost::fill_in_queue_type(&mut body, kind);
+    }
     describe(&api, &vhost, &body).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
+}
+
+impl Api {
+    /// Sets the default queue type of new virtual hosts.
+    pub fn set_default_queue_type(&self, kind: &str) {
+        self.default_queue_type.set(kind.into()).ok();
+    }
 }
 
 /// Sets the properties of a virtual host that `given` has.
