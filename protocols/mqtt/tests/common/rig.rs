@@ -405,6 +405,7 @@ fn note(note: &Note) -> String {
             let value: String = value.map(|byte| format!("{byte:02x}")).collect();
             format!("{minus}s:{}:{value}", String::from_utf8_lossy(filter))
         }
+        (b'd', _) => format!("{minus}d"),
         _ => panic!("{note:?}"),
     }
 }
