@@ -20,6 +20,10 @@ impl Encoding for Amqp091Encoding {
             .unwrap_or_default()
     }
 
+    fn has_priority(&self, head: &[u8]) -> bool {
+        Head::has_priority(head)
+    }
+
     fn may_have_group(&self, head: &[u8]) -> bool {
         may_name_group(head)
     }

@@ -22,7 +22,8 @@ use isthmus_core::{
 use isthmus_model::block::BlockTarget;
 use isthmus_model::loss::{Loss, LossId};
 use isthmus_model::{
-    Batch, BindingFilters, Command, CommandError, Encodings, ManageOp, SessionId, Time,
+    Batch, BindingFilters, Command, CommandError, Encodings, ManageOp, RabbitMqRules, SessionId,
+    Time,
 };
 use isthmus_storage::encryption::KeyId;
 use isthmus_storage::threads::{Receiver, Threads};
@@ -101,6 +102,8 @@ pub struct BrokerOptions {
     pub relaxes_redeclaration: bool,
     /// Whether `x-message-deduplication` compares with the messages in a queue, instead of a cache.
     pub deduplicates_while_queued: bool,
+    /// Which RabbitMQ the queues follow.
+    pub rabbitmq: RabbitMqRules,
     /// Whether subscribers need permissions on the queues that the broker creates for them.
     pub checks_subscriptions: bool,
     /// Bytes of memory for all open and prepared transactions.

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use isthmus_model::jms::virtual_topic;
 use isthmus_model::stream::StreamOptions;
-use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Value};
+use isthmus_model::{BindingFilters, Overflow, QueueDef, RabbitMqRules, SettingKind, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
@@ -48,9 +48,21 @@ pub use isthmus_pattern::{NameSet, Names, escape};
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
+/// How long RabbitMQ 4.3 waits for the node of a consumer. Here, the end of its connection decides.
+pub(crate) const DISCONNECTED_TIMEOUT: &str = "consumer-disconnected-timeout";
+
+/// The queue arguments that RabbitMQ has had since 4.3.
+const ARGUMENTS_OF_4_3: [&str; 4] = [
+    "x-consumer-disconnected-timeout",
+    "x-delayed-retry-max",
+    "x-delayed-retry-min",
+    "x-delayed-retry-type",
+];
+
 /// Keys that say how RabbitMQ replicates and lays out queues. They are accepted without effect,
 /// so that definitions can be imported.
-const WITHOUT_EFFECT: [&str; 14] = [
+const WITHOUT_EFFECT: [&str; 15] = [
+    DISCONNECTED_TIMEOUT,
     "ha-params",
     "ha-promote-on-failure",
     "ha-promote-on-shutdown",
@@ -210,6 +222,12 @@ fn queue_type(def: &QueueDef) -> Option<&str> {
 /// Whether a queue was declared as a quorum queue.
 pub(crate) fn is_quorum(def: &QueueDef) -> bool {
     queue_type(def) == Some("quorum")
+}
+
+/// Whether a queue behaves as a quorum queue of RabbitMQ 4.3 (ADR 70).
+pub(crate) fn follows_4_3(def: &QueueDef, rules: RabbitMqRules) -> bool {
+    is_quorum(def)
+        && (rules.follows_4_3 || ARGUMENTS_OF_4_3.iter().any(|it| def.arguments.get(it).is_some()))
 }
 
 /// Where a classic queue keeps transient messages.

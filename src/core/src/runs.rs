@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, Batch, RecordFlags, Sequence, Time};
+use isthmus_model::{
+    ACQUIRED_COUNT, Annotations, Batch, Encodings, RecordFlags, Sequence, Time, Value,
+};
 
 use crate::paging::{Moved, Page, PagedRun, WrittenRun};
 
@@ -37,6 +39,37 @@ pub struct MessageRun {
 }
 
 impl MessageRun {
+    /// How often its messages have been returned without a failure; see [`ACQUIRED_COUNT`].
+    #[inline]
+    pub(crate) fn returns(&self) -> i64 {
+        let stored = self.annotations.as_ref().and_then(|it| it.headers.get(ACQUIRED_COUNT));
+        stored.and_then(Value::as_i64).unwrap_or(0)
+    }
+
+    /// Its annotations for another queue, which counts deliveries from 0.
+    pub(crate) fn annotations_to_move(&self) -> Annotations {
+        let mut annotations = self.annotations.as_deref().cloned().unwrap_or_default();
+        annotations.headers.0.retain(|(name, _)| name != ACQUIRED_COUNT);
+        annotations
+    }
+
+    /// How often its messages are known to have come back to their queue.
+    #[inline]
+    pub(crate) fn acquired_count(&self) -> i64 {
+        self.returns().saturating_add(self.delivery_count.into())
+    }
+
+    /// The priority of the message at `offset`. Without `encodings`, 0 counts as none.
+    #[inline]
+    pub(crate) fn priority(&self, offset: u32, encodings: Option<Encodings>) -> Option<u8> {
+        let record = &self.batch.records[(self.record + offset) as usize];
+        let is_stated = record.priority > 0
+            || encodings
+                .and_then(|all| all.get(self.batch.encoding))
+                .is_some_and(|encoding| encoding.has_priority(self.batch.head(record)));
+        is_stated.then_some(record.priority)
+    }
+
     /// The sequence just past the last.
     pub fn end(&self) -> Sequence {
         self.first + u64::from(self.len)
@@ -196,25 +229,29 @@ impl Part {
     }
 
     /// The priority of the message at `offset`.
-    pub fn priority(&self, offset: u32) -> u8 {
+    pub(crate) fn priority(&self, offset: u32, encodings: Option<Encodings>) -> Option<u8> {
         match self {
-            Part::Here(run) => run.batch.records[(run.record + offset) as usize].priority,
+            Part::Here(run) => run.priority(offset, encodings),
             Part::Paged(run) => run.priority(offset),
         }
     }
 
     /// How many messages from `offset` on have priorities of the same `level`.
-    pub(crate) fn alike_in_priority(&self, offset: u32, level: impl Fn(u8) -> u8) -> u32 {
-        let priority = level(self.priority(offset));
+    pub(crate) fn alike_in_priority(
+        &self,
+        offset: u32,
+        encodings: Option<Encodings>,
+        level: impl Fn(Option<u8>) -> u8,
+    ) -> u32 {
+        let first = level(self.priority(offset, encodings));
         match self {
             Part::Here(run) => {
-                let (from, end) = (run.record + offset, run.record + run.len);
-                let records = &run.batch.records[from as usize..end as usize];
-                records.iter().take_while(|r| level(r.priority) == priority).count() as u32
+                let alike = |at: &u32| level(run.priority(*at, encodings)) == first;
+                (offset..run.len).take_while(alike).count() as u32
             }
             Part::Paged(run) if run.page.priorities.is_uniform() => run.len - offset,
             Part::Paged(run) => {
-                let alike = |at: &u32| level(run.priority(*at)) == priority;
+                let alike = |at: &u32| level(run.priority(*at)) == first;
                 (offset..run.len).take_while(alike).count() as u32
             }
         }

@@ -85,6 +85,12 @@ pub trait Encoding: Send + Sync {
         None
     }
 
+    /// Whether the publisher has set a priority. A [`Record`](crate::Record) has 0 if not. Quorum
+    /// queues ask this of many messages, so it should be quick.
+    fn has_priority(&self, head: &[u8]) -> bool {
+        self.property(head, "priority").is_some()
+    }
+
     /// False only if the message is in no group. Queues with groups ask this of every message, so it
     /// should cost much less than [`Encoding::properties`].
     fn may_have_group(&self, _head: &[u8]) -> bool {

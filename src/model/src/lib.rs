@@ -80,7 +80,7 @@ pub use marks::{BatchAnnotations, Halt, Stamp};
 pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };
-pub use outcome::{Outcome, Settlement};
+pub use outcome::{ACQUIRED_COUNT, Outcome, Settlement};
 pub use problem::ClientProblem;
 pub use properties::Properties;
 pub use reply::{CommandError, DetachReason, PublishException, PublishRefusal, Reply};
@@ -93,7 +93,7 @@ pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
 pub use time::{Time, now_ms, unix_ms, utc};
 pub use topology::{
     BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT,
-    QueueDef, QueueOptions, REPLY_QUEUE_PREFIX, SharedOptions, TTL_MS_MAX,
+    QueueDef, QueueOptions, REPLY_QUEUE_PREFIX, RabbitMqRules, SharedOptions, TTL_MS_MAX,
 };
 pub use two_phase::{BranchKey, BranchState, Resolution, TwoPhaseOp, Xid};
 pub use typed::Typed;

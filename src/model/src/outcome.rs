@@ -2,6 +2,10 @@
 
 use crate::{LeaseEpoch, QueueId, Sequence, jms};
 
+/// The header with the number of earlier deliveries, failed or not, in a queue that follows
+/// RabbitMQ 4.3. It is stored with only those that did not fail.
+pub const ACQUIRED_COUNT: &str = "x-acquired-count";
+
 /// The fate of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
@@ -13,8 +17,10 @@ pub enum Outcome {
     /// visibility 0).
     Requeue,
     /// As [`Outcome::Requeue`], at the consumer's request (basic.nack with requeue). A quorum queue
-    /// without a delivery limit puts the message at the back.
+    /// without a delivery limit puts the message at the back. In RabbitMQ 4.3, it is no failure.
     Nack,
+    /// As [`Outcome::Nack`], but always a failure (basic.reject with requeue).
+    Fail,
     /// Refused: dead-lettered where the queue has a target, else dropped (basic.reject).
     Reject,
     /// As [`Outcome::Reject`], with [`jms::DEAD_LETTER_QUEUE`] as the fallback target.

@@ -139,7 +139,10 @@ pub enum DetachReason {
     /// The persistent session that its queue belongs to consumes from it itself again.
     Reclaimed,
     /// It has held a message for longer than its queue allows. The message is in its queue again.
-    TimedOut,
+    TimedOut {
+        /// Whether an AMQP 0-9-1 channel stays open, as in RabbitMQ 4.3.
+        keeps_channel: bool,
+    },
     /// It has read and settled all messages of a closed shard.
     ShardEnded,
 }

@@ -12,6 +12,15 @@ pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// The default delivery limit of quorum queues, as in RabbitMQ.
 pub const QUORUM_DELIVERY_LIMIT: u64 = 20;
 
+/// The rules for all queues that depend on the RabbitMQ which applications were written for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RabbitMqRules {
+    /// Whether queues follow RabbitMQ 4.3 where it differs from 4.2.
+    pub follows_4_3: bool,
+    /// The consumer timeout where no argument or policy sets one, in milliseconds.
+    pub consumer_timeout_ms: Option<u64>,
+}
+
 /// What the names of queues begin with that take replies (RabbitMQ's direct reply-to): each is of
 /// one session alone, except that every session may ask whether it is there.
 pub const REPLY_QUEUE_PREFIX: &str = "amq.rabbitmq.reply-to.";

@@ -86,7 +86,7 @@ def test_open_states_product_capabilities_and_own_limits(port: int) -> None:
         assert {"ANONYMOUS-RELAY", "DELAYED_DELIVERY", "SHARED-SUBS"} < set(opened.offered)
         assert [opened.properties[key] for key in ("product", "version", "product_name")] == [
             "RabbitMQ",
-            "4.2.0",
+            "4.3.0",
             "Isthmus",
         ]
 

@@ -204,6 +204,7 @@ fn broker_options(
         page_bytes_max: 64 << 10,
         relaxes_redeclaration: false,
         deduplicates_while_queued: false,
+        rabbitmq: isthmus_model::RabbitMqRules::default(),
         checks_subscriptions: false,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,

@@ -86,6 +86,11 @@ pub struct Head {
 pub struct BadExpiration(pub String);
 
 impl Head {
+    /// Whether `head` has the property `priority`.
+    pub fn has_priority(head: &[u8]) -> bool {
+        head.first_chunk().is_some_and(|flags| u16::from_be_bytes(*flags) & flag::PRIORITY != 0)
+    }
+
     /// Reads `head`.
     ///
     /// # Errors

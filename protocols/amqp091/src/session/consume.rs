@@ -265,7 +265,10 @@ impl Amqp091Session {
         let told = self.peer.cancel_notify && current;
         self.forget_consumer(consumer);
         // Many frameworks consume again after a channel error, but ignore `basic.cancel`.
-        if current && reason == DetachReason::TimedOut {
+        if current
+            && let DetachReason::TimedOut { keeps_channel } = reason
+            && !(keeps_channel && told)
+        {
             let text = format!(
                 "delivery acknowledgement on channel {number} timed out. Acknowledge sooner, or \
                  raise the consumer timeout of consumer '{tag}' or its queue"

@@ -11,10 +11,6 @@ use super::channel::Mode;
 use super::transaction::Ack;
 use super::{Amqp091Session, Handled};
 
-fn refused(requeue: bool) -> Outcome {
-    if requeue { Outcome::Nack } else { Outcome::Reject }
-}
-
 fn unknown(UnackedTag(tag): UnackedTag) -> Fault {
     Fault::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}"))
 }
@@ -27,12 +23,13 @@ impl Amqp091Session {
 
     pub(super) fn nack(&mut self, number: u16, nack: &basic::Nack) -> Handled {
         let (tag, multiple) = (nack.delivery_tag, nack.multiple);
-        self.settle(number, Ack { tag, multiple, outcome: refused(nack.requeue) })
+        let outcome = if nack.requeue { Outcome::Nack } else { Outcome::Reject };
+        self.settle(number, Ack { tag, multiple, outcome })
     }
 
     pub(super) fn reject(&mut self, number: u16, reject: &basic::Reject) -> Handled {
-        let tag = reject.delivery_tag;
-        self.settle(number, Ack { tag, multiple: false, outcome: refused(reject.requeue) })
+        let outcome = if reject.requeue { Outcome::Fail } else { Outcome::Reject };
+        self.settle(number, Ack { tag: reject.delivery_tag, multiple: false, outcome })
     }
 
     /// Settles at once, or with the transaction.

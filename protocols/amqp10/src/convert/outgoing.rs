@@ -3,7 +3,7 @@
 
 use isthmus_contract::jms::Destination;
 use isthmus_model::stream::OFFSET;
-use isthmus_model::{Annotations, Death, Delivery, Encodings, Record, Span};
+use isthmus_model::{ACQUIRED_COUNT, Annotations, Death, Delivery, Encodings, Record, Span};
 
 use super::entry::sections_of;
 use super::value::to_value;
@@ -79,8 +79,11 @@ fn write_head_from(
         offset.iter().for_each(|offset| map.insert(&Symbol(OFFSET), offset));
         map.insert(&Symbol(EXCHANGE), exchange.unwrap_or_else(|| batch.exchange(record)));
         map.insert(&Symbol(ROUTING_KEY), key.unwrap_or_else(|| batch.routing_key(record)));
-        // RabbitMQ counts released messages here too, for which the broker has only the flag.
-        let is_counted = to.is_rabbitmq && delivery.redelivered;
+        // RabbitMQ 4.2 counts released messages here too, for which the broker has only the flag.
+        let has_only_failures = added.is_some_and(|it| it.headers.get(ACQUIRED_COUNT).is_some());
+        let is_counted = to.is_rabbitmq
+            && delivery.redelivered
+            && (delivery.delivery_count > 0 || !has_only_failures);
         if is_counted {
             map.insert(&Symbol(DELIVERY_COUNT), &i64::from(delivery.delivery_count.max(1)));
         }

@@ -23,9 +23,9 @@ use crate::codec::{
 use crate::fault::{FORCED, Fault, ILLEGAL_STATE, INVALID_FIELD, LIMIT_EXCEEDED, UNAUTHORIZED};
 
 /// RabbitMQ's clients refuse other products, and turn features on by the version: token renewal
-/// and property filters from 4.1, SQL filters and direct reply-to from 4.2.
+/// and property filters from 4.1, SQL filters and direct reply-to from 4.2, delayed retries from 4.3.
 const COMPATIBLE_PRODUCT: &str = "RabbitMQ";
-const COMPATIBLE_VERSION: &str = "4.2.0";
+const COMPATIBLE_VERSION: &str = "4.3.0";
 
 const SOLE_CONNECTION: &str = "sole-connection-for-container";
 const CAPABILITIES: [&str; 5] =

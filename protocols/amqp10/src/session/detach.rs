@@ -82,7 +82,7 @@ impl Amqp10Session {
             DetachReason::QueueDeleted => (RESOURCE_DELETED, "the queue was deleted"),
             DetachReason::Reclaimed => (DETACH_FORCED, "the client that owns the queue is back"),
             DetachReason::ShardEnded => return self.end_after_transfers(id),
-            DetachReason::TimedOut => {
+            DetachReason::TimedOut { .. } => {
                 (DETACH_FORCED, "a message was not settled within the queue's consumer timeout")
             }
         };

@@ -242,6 +242,9 @@ impl Amqp10Session {
         if let Some(priority) = priority("rabbitmq:priority").or_else(|| priority("priority")) {
             plan.argument("x-priority", Value::Int(priority));
         }
+        if let Some(ms) = request.properties.get("rabbitmq:consumer-timeout").as_i64() {
+            plan.argument("x-consumer-timeout", Value::Int(ms));
+        }
         plan
     }
 

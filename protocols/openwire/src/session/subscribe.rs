@@ -499,7 +499,7 @@ impl OpenWireSession {
         let why = match reason {
             DetachReason::QueueDeleted => "the queue was deleted",
             DetachReason::Reclaimed => "the client that owns the queue is back",
-            DetachReason::TimedOut => "a message was not acknowledged in time",
+            DetachReason::TimedOut { .. } => "a message was not acknowledged in time",
             DetachReason::ShardEnded => SHARD_ENDED,
         };
         self.close_with_error(id, why);

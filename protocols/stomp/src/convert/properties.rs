@@ -32,7 +32,7 @@ use crate::codec::{Headers, truth};
 use crate::destination::{address_of, reply_to_of};
 
 /// Headers that are about one frame or one delivery and not about the message.
-pub(crate) const OF_FRAME: [&str; 9] = [
+pub(crate) const OF_FRAME: [&str; 10] = [
     "destination",
     "receipt",
     "transaction",
@@ -42,6 +42,7 @@ pub(crate) const OF_FRAME: [&str; 9] = [
     "ack",
     "redelivered",
     "x-delivery-count",
+    isthmus_model::ACQUIRED_COUNT,
 ];
 
 /// Headers that are properties.

@@ -5,8 +5,8 @@ use std::io::Write;
 use isthmus_contract::{Command as BrokerCommand, Delivery, Stencils};
 use isthmus_model::stream::Offset;
 use isthmus_model::{
-    Annotations, Batch, Candidate, ConsumerId, EncodingId, Encodings, FilterContext, Outcome,
-    Properties, Record, Settlement, Time, Token, Value,
+    ACQUIRED_COUNT, Annotations, Batch, Candidate, ConsumerId, EncodingId, Encodings,
+    FilterContext, Outcome, Properties, Record, Settlement, Time, Token, Value,
 };
 
 use super::StompSession;
@@ -261,6 +261,9 @@ impl<'a> Shared<'a> {
             let _ = writeln!(out, "x-delivery-count:{count}");
         }
         if let Some(moved) = delivery.annotations.as_deref() {
+            if let Some(count) = moved.headers.get(ACQUIRED_COUNT).and_then(Value::as_i64) {
+                let _ = writeln!(out, "{ACQUIRED_COUNT}:{count}");
+            }
             write_deaths(out, Rules::of(self.version), moved);
         }
     }

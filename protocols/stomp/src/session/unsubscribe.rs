@@ -95,7 +95,7 @@ impl StompSession {
                 "the queue of subscription '{id}' belongs to a client's session, and the client is \
                  back: SUBSCRIBE anew when it is gone"
             ),
-            DetachReason::TimedOut => format!(
+            DetachReason::TimedOut { .. } => format!(
                 "a message of subscription '{id}' was not acknowledged in time and is in its queue \
                  again: SUBSCRIBE anew"
             ),

@@ -188,6 +188,7 @@ impl Assembly {
                 page_bytes_max: options.page_bytes_max,
                 relaxes_redeclaration: options.relaxes_redeclaration,
                 deduplicates_while_queued: options.deduplicates_while_queued,
+                rabbitmq: options.rabbitmq,
                 retained_bytes_max: options.retained_bytes_max,
                 transaction_bytes_max: options.transaction_bytes_max,
                 cron_zone: options.cron_zone,

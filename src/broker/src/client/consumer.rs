@@ -126,7 +126,7 @@ impl Consumer {
             State::HasMessages | State::Drained => Ok(()),
             State::Detached(DetachReason::QueueDeleted) => Err(ConsumerEnd::QueueDeleted),
             State::Detached(DetachReason::Reclaimed) => Err(ConsumerEnd::Reclaimed),
-            State::Detached(DetachReason::TimedOut) => Err(ConsumerEnd::TimedOut),
+            State::Detached(DetachReason::TimedOut { .. }) => Err(ConsumerEnd::TimedOut),
             State::Detached(DetachReason::ShardEnded) => Err(ConsumerEnd::ShardEnded),
             State::Closed(CloseReason::NotLeader) => Err(ConsumerEnd::NotLeader),
             State::Closed(reason) => Err(ConsumerEnd::Closed(reason)),

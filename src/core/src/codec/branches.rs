@@ -38,7 +38,7 @@ pub(super) fn put(out: &mut Vec<u8>, key: &BranchKey, branch: Option<&Branch>) {
         }
         out.push(match run.outcome {
             Outcome::Accept | Outcome::Delete => 0,
-            Outcome::Requeue | Outcome::Nack => 1,
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail => 1,
             Outcome::Reject | Outcome::DeadLetter(_) => 2,
             Outcome::Modify { delivery_failed, undeliverable_here } => {
                 4 | u8::from(delivery_failed) | u8::from(undeliverable_here) << 1

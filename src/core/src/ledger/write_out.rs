@@ -91,7 +91,10 @@ impl Ledger {
         let queue = self.queues.get(id)?;
         let is_held = queue.def.name.starts_with(HOLDING_PREFIX);
         let has_groups = queue.groups() != Groups::None;
-        let mut gathered = Gathered { queue: id, is_held, has_groups, parts: Vec::new() };
+        let marks_zero_priority =
+            crate::policy::is_quorum(&queue.def) && self.format() >= crate::FORMAT_NEWEST;
+        let mut gathered =
+            Gathered { queue: id, is_held, has_groups, marks_zero_priority, parts: Vec::new() };
         let from =
             if from == 0 && wanted.files.is_empty() { queue.runs.unpaged_from() } else { from };
         let (mut bytes, mut messages, mut at) = (0, 0, from);

@@ -392,8 +392,12 @@ impl PagedRun {
     }
 
     /// The priority of the message `offset` places into the run.
-    pub fn priority(&self, offset: u32) -> u8 {
-        self.page.priorities.get(self.position + offset).min(u32::from(u8::MAX)) as u8
+    pub fn priority(&self, offset: u32) -> Option<u8> {
+        match self.page.priorities.get(self.position + offset) {
+            0 => None,
+            super::write::STATED_ZERO => Some(0),
+            priority => Some(priority.min(u32::from(u8::MAX)) as u8),
+        }
     }
 
     /// Deliveries known to have failed of the message `offset` places into the run.

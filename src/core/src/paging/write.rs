@@ -19,6 +19,9 @@ const SAME_TIME_NS: u64 = 1_000_000;
 /// of its copies. Beyond that, bodies are written again.
 const SOURCE_BYTES_MAX: (u64, u64) = (2 << 20, 4);
 
+/// In the column of priorities, a 0 that the publisher has set. 0 stands for none. Format 7.
+pub(super) const STATED_ZERO: u32 = 256;
+
 /// Messages of a queue for one page, in order. They are in memory or in other pages.
 #[derive(Clone, Debug)]
 pub struct Gathered {
@@ -28,6 +31,8 @@ pub struct Gathered {
     pub is_held: bool,
     /// Whether its messages stay in order by groups.
     pub has_groups: bool,
+    /// Whether the page tells the priority 0 from none.
+    pub marks_zero_priority: bool,
     /// The messages.
     pub parts: Vec<Part>,
 }
@@ -101,7 +106,9 @@ impl Gathered {
         let Some(first) = runs.first().map(|run| run.first) else { return Ok(None) };
         let end = runs.last().map_or(first, MessageRun::end);
         let span = u32::try_from(end - first).map_err(|_| PageKey::default())?;
-        let columns = Columns::of(&runs, first, span, self.is_held.then_some(encodings));
+        let [held, priorities] =
+            [self.is_held, self.marks_zero_priority].map(|it| it.then_some(encodings));
+        let columns = Columns::of(&runs, first, span, held, priorities);
         let groups = self.has_groups.then(|| groups_of(&runs, first, span, encodings));
         let written: Vec<WrittenRun> = runs
             .iter()
@@ -179,7 +186,13 @@ struct Columns {
 }
 
 impl Columns {
-    fn of(runs: &[MessageRun], first: Sequence, span: u32, held: Option<Encodings>) -> Columns {
+    fn of(
+        runs: &[MessageRun],
+        first: Sequence,
+        span: u32,
+        held: Option<Encodings>,
+        priorities: Option<Encodings>,
+    ) -> Columns {
         let span = span as usize;
         let mut columns = Columns {
             sizes: vec![0; span],
@@ -194,7 +207,10 @@ impl Columns {
                 let record = &run.batch.records[(run.record + offset) as usize];
                 let at = (run.first - first) as usize + offset as usize;
                 columns.sizes[at] = record.body.len;
-                columns.priorities[at] = u32::from(record.priority);
+                columns.priorities[at] = match run.priority(offset, priorities) {
+                    Some(0) => STATED_ZERO,
+                    priority => priority.map_or(0, u32::from),
+                };
                 columns.delivery_counts[at] = run.delivery_count;
                 if record.ttl_ms != NO_TTL && !record.flags.has(RecordFlags::TTL_SPENT) {
                     let expires = run.expires_at(offset, None);

@@ -206,7 +206,7 @@ impl Effective {
     }
 
     /// When messages of a queue are tried again that come back; `None` for at once.
-    pub(crate) fn retry(&self, def: &QueueDef) -> Option<Retry> {
+    pub(crate) fn retry(&self, def: &QueueDef, follows_4_3: bool) -> Option<Retry> {
         let definitions = || self.definitions();
         let declared_ms = |name| milliseconds(&def.arguments, name);
         let kind = def.arguments.get("x-delayed-retry-type").and_then(Value::as_str);
@@ -223,13 +223,16 @@ impl Effective {
             RetryType::Returned => (false, true),
         };
         let poison = definitions().any(|d| d.retries_poison);
+        let multiplier = definitions().find_map(|d| d.retry_multiplier);
+        // In RabbitMQ 4.3, the delay grows only if it has a maximum.
+        let grows = !follows_4_3 || multiplier.is_some();
         (failed || returned || poison).then(|| Retry {
             failed,
             returned,
             poison,
             min_ms,
-            max_ms: max_ms.unwrap_or(RETRY_MAX_MS),
-            multiplier: definitions().find_map(|d| d.retry_multiplier),
+            max_ms: max_ms.unwrap_or(if grows { RETRY_MAX_MS } else { min_ms }),
+            multiplier,
         })
     }
 

@@ -50,6 +50,19 @@ pub struct Retry {
 }
 
 impl Retry {
+    /// The same delay for every message, however it comes back.
+    pub(crate) fn after(delay: Duration) -> Retry {
+        let ms = delay.as_nanos().div_ceil(1_000_000) as u64;
+        Retry {
+            failed: true,
+            returned: true,
+            poison: false,
+            min_ms: ms,
+            max_ms: ms,
+            multiplier: None,
+        }
+    }
+
     /// The delay of a message that has failed so often.
     pub(crate) fn delay_ms(self, failed: u64) -> u64 {
         let failed = failed.max(1);

@@ -161,6 +161,11 @@ pub(super) fn start(
         page_bytes_max: cache_bytes / 4,
         relaxes_redeclaration: config.amqp.relaxed_quorum_redeclaration,
         deduplicates_while_queued: config.amqp.deduplicate_while_queued,
+        rabbitmq: isthmus_model::RabbitMqRules {
+            follows_4_3: config.amqp.rabbitmq_version == "4.3",
+            consumer_timeout_ms: Some(config.amqp.consumer_timeout.0.as_millis() as u64)
+                .filter(|ms| *ms > 0),
+        },
         checks_subscriptions: config.auth.subscription_permissions,
         retained_bytes_max: config.limits.retained_bytes.0,
         transaction_bytes_max: memory_limit / 100 * TRANSACTION_MEMORY_PERCENT,

@@ -219,7 +219,7 @@ impl Spans {
         let Settlement { queue: id, first, len, epoch, outcome } = settlement;
         let name = match outcome {
             Outcome::Accept => "ack",
-            Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => "requeue",
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail | Outcome::Modify { .. } => "requeue",
             Outcome::Reject | Outcome::DeadLetter(_) => "reject",
             Outcome::Delete => "delete",
         };

@@ -21,7 +21,7 @@ use crate::transform::Original;
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
 
 /// Headers that brokers change at each redelivery.
-pub(crate) const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
+pub(crate) const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", isthmus_model::ACQUIRED_COUNT];
 
 /// A source stops reading while it holds this many bytes for which the bridge has no room.
 const UNREAD_BYTES_MAX: usize = 16 << 20;

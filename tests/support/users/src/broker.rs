@@ -42,6 +42,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         page_bytes_max: 1 << 20,
         relaxes_redeclaration: false,
         deduplicates_while_queued: false,
+        rabbitmq: isthmus_model::RabbitMqRules::default(),
         checks_subscriptions: false,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,

@@ -10,10 +10,11 @@ use isthmus_model::{
 };
 
 use super::consumer::Consumer;
+use super::timeouts::timeout_of;
 use super::{ConsumerManager, YIELDING_CONSUMER};
 use crate::dispatcher::advisories::{Change, Source};
 use crate::dispatcher::queues::{Checkout, Queue, is_search};
-use crate::policy::{CONSUMER_TIMEOUT, is_quorum, milliseconds};
+use crate::policy::is_quorum;
 
 /// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
 const DECLINED_MAX: usize = 4096;
@@ -72,6 +73,8 @@ impl ConsumerManager<'_> {
         if let Some(reason) = queue.why_not_federated().filter(|_| is_link) {
             return Err(CommandError::Precondition(reason.to_owned()));
         }
+        let protocol = self.stats.traffic.protocol_name(session.protocol);
+        let timeout = timeout_of(attach, queue, protocol, self.turn.options.rabbitmq);
         self.consumers.last_number += 1;
         let number = self.consumers.last_number;
         let key = self.consumers.table.insert(Consumer {
@@ -88,7 +91,7 @@ impl ConsumerManager<'_> {
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms,
-            own_timeout_ms: milliseconds(&attach.arguments, CONSUMER_TIMEOUT),
+            timeout,
             unsettled: 0,
             progress_at: self.turn.clock.monotonic,
             slowest: std::time::Duration::ZERO,

@@ -9,7 +9,7 @@ use isthmus_model::{
     AttachMode, ConsumerId, Credit, QueueId, SessionId, SharedFilter, Time, WindowId,
 };
 
-use crate::dispatcher::queues::{Keys, Queue, Ranges};
+use crate::dispatcher::queues::{Keys, Queue, Ranges, Timeout};
 use crate::dispatcher::streams::Reader;
 
 /// The order in which consumers become the single active one, the smallest first: by priority, then the
@@ -39,8 +39,7 @@ pub(crate) struct Consumer {
     pub(crate) credit: Credit,
     /// After how many milliseconds a message that it holds is requeued. This replaces any timeout.
     pub(crate) lease_ms: Option<u64>,
-    /// Its `x-consumer-timeout`, which replaces its queue's.
-    pub(super) own_timeout_ms: Option<u64>,
+    pub(crate) timeout: Timeout,
     /// Deliveries that it has not settled.
     pub(crate) unsettled: u32,
     /// When it last settled one, or got the first of them, in monotonic time.
@@ -94,12 +93,7 @@ impl Consumer {
     /// It is ended if it holds a message for longer than this.
     #[inline]
     pub(crate) fn timeout_ms(&self, queue: &Queue) -> Option<u64> {
-        self.own_timeout_ms.or(queue.consumer_timeout_ms()).filter(|_| self.lease_ms.is_none())
-    }
-
-    #[inline]
-    pub(crate) fn has_queue_timeout(&self) -> bool {
-        self.lease_ms.is_none() && self.own_timeout_ms.is_none()
+        self.timeout.ms(queue.consumer_timeout_ms())
     }
 
     /// Browsers and operators' jobs, which look with a filter, also work on a paused queue.

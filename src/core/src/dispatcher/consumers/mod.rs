@@ -9,6 +9,7 @@ mod credit;
 mod policy;
 mod shared_limits;
 mod sticky_groups;
+mod timeouts;
 mod yielding;
 
 use std::collections::VecDeque;

@@ -24,7 +24,7 @@ impl DeadLetters<'_> {
     ) -> Annotations {
         let record = &run.batch.records[run.record as usize];
         let (name, options) = (&queue.def.name, queue.options());
-        let old = run.annotations.as_deref().cloned().unwrap_or_default();
+        let old = run.annotations_to_move();
         let exchange = old.exchange.unwrap_or_else(|| run.batch.exchange(record).into());
         let key = old.routing_key.unwrap_or_else(|| run.batch.routing_key(record).into());
         let mut deaths = old.deaths;

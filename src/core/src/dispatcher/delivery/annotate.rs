@@ -17,6 +17,7 @@ impl Deliverer<'_> {
         mut deliveries: Vec<Settlement>,
         headers: Table,
     ) {
+        self.note_retry_time(&deliveries, &headers);
         if bytes_within_limits(&headers).is_none() {
             return;
         }

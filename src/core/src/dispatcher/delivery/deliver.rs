@@ -219,11 +219,13 @@ impl Deliverer<'_> {
                     consumer_number: consumer.number,
                     window: consumer.window(),
                     is_link: consumer.is_mesh_link(),
-                    has_queue_timeout: consumer.has_queue_timeout(),
+                    timeout: consumer.timeout,
                 };
                 let (first, len) = (run.first, run.len);
-                self.consumer_manager()
-                    .check_out(id, Checkout { first, len, epoch, deadline, since: now, holder });
+                self.consumer_manager().check_out(
+                    id,
+                    Checkout { first, len, epoch, deadline, since: now, retry_at: Time(0), holder },
+                );
             }
             AttachMode::ConsumeSettled => {
                 let removal = Exit::AutoAcknowledged.of(id, run.first, run.len.into());
@@ -231,6 +233,7 @@ impl Deliverer<'_> {
             }
             AttachMode::Browse => {}
         }
+        let run = self.with_acquired_count(id, run);
         let delivery = Delivery {
             consumer: self.consumers[key].id,
             queue: id,

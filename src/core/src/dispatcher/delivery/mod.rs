@@ -13,9 +13,11 @@ mod poison;
 mod purge;
 mod rejections;
 mod retention;
+mod returns;
 mod scan;
 mod settle;
 mod strict;
+mod timeouts;
 mod transfer;
 
 use super::clients::ClientSessions;

@@ -59,10 +59,7 @@ impl Deliverer<'_> {
             Table([(REDELIVERY_DELAY, delay_ms), (RETRY_COUNT, retries)].map(header).into());
         let (mut at, end) = (first, first + len);
         // Pages were read for the settlement, unless its session is closing.
-        while at < end
-            && let Some(part) = self.queues.get(id).and_then(|q| q.find(ledger, at, end - at))
-            && let Some(run) = self.queues.fetch(id, part)
-        {
+        while let Some(run) = self.run_at(ledger, id, at, end) {
             self.queues.annotate_run(self.turn, id, &run, &headers);
             at = run.end();
         }

@@ -86,7 +86,9 @@ impl Deliverer<'_> {
         match self.queues.effective_outcome(settlement.queue, settlement.outcome) {
             Outcome::Accept | Outcome::Delete => true,
             Outcome::Reject | Outcome::DeadLetter(_) => !self.queues.is_move(settlement),
-            Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => !staying.keeps_returns,
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail | Outcome::Modify { .. } => {
+                !staying.keeps_returns
+            }
         }
     }
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use isthmus_model::jms::Failure;
 use isthmus_model::{
-    Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply, Sequence,
-    SessionId, Settlement, Time, Token, Value, attributes,
+    Command, DeathReason, DiscardReason, Outcome, QueueId, Reply, Sequence, SessionId, Settlement,
+    Time, Token, Value, attributes,
 };
 
 use super::Deliverer;
 use crate::Ledger;
 use crate::dispatcher::cleanup::DeliveryRule;
-use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect, Requeue};
+use crate::dispatcher::queues::{Checkout, Exit, Need, QueueEffect, Requeue};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
 use crate::leases::LeasedRun;
@@ -19,9 +19,6 @@ use crate::policy::{Retry, is_quorum};
 
 /// Messages that are rejected or requeued between two checks of the turn's budget.
 const SLICE: u32 = 1000;
-
-/// Runs of deliveries whose lease ends between two checks of the turn's budget.
-const LEASES_AT_ONCE: usize = 100;
 
 impl Deliverer<'_> {
     /// Settles deliveries. Those that are settled already, or were delivered under another epoch,
@@ -139,30 +136,13 @@ impl Deliverer<'_> {
         self.sessions.answer(self.turn, session, token, Ok(Reply::Ok));
     }
 
-    /// Requeues deliveries whose lease has run out, as failed ones: [`LEASES_AT_ONCE`] runs at the most.
-    /// Returns whether that was all.
-    pub(crate) fn expire_leases(&mut self, ledger: &Ledger, id: QueueId) -> bool {
-        let queue = self.queues.get_mut(id);
-        let Some(checkouts) = queue.and_then(|queue| queue.checkouts.as_mut()) else { return true };
-        let due = checkouts.take_due(self.turn.clock.monotonic, LEASES_AT_ONCE);
-        if let Some(next) = checkouts.next_timer(self.turn.clock.monotonic) {
-            self.queues.wake_at(next, id);
-        }
-        for checkout in &due {
-            self.consumer_manager().refund_credit(id, checkout);
-            self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
-        }
-        for Holder { consumer, consumer_number, .. } in due.iter().map(|run| run.holder) {
-            let late = self.consumers.get(consumer).filter(|c| c.number == consumer_number);
-            if late.and_then(|late| late.timeout_ms(self.queues.get(id)?)).is_some() {
-                self.consumer_manager().cancel_consumer(consumer, DetachReason::TimedOut);
-                self.declarations().delete_if_abandoned(id);
-            }
-        }
-        due.len() < LEASES_AT_ONCE
-    }
-
-    fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
+    pub(super) fn settle_checkout(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        c: &Checkout,
+        outcome: Outcome,
+    ) {
         // An AMQP 0-9-1 session requeues its deliveries itself when a node stops.
         let is_interrupted = outcome == Outcome::Requeue && self.is_interrupted(c.holder.session);
         #[cfg(test)]
@@ -170,7 +150,7 @@ impl Deliverer<'_> {
         if is_interrupted {
             return self.requeue_interrupted(ledger, id, c);
         }
-        if matches!(outcome, Outcome::Requeue | Outcome::Nack)
+        if matches!(outcome, Outcome::Requeue | Outcome::Nack | Outcome::Fail)
             && c.holder.is_link
             && self.queues.get(id).is_some_and(|queue| queue.is_in_mesh())
         {
@@ -181,6 +161,11 @@ impl Deliverer<'_> {
         let outcome = self.queues.effective_outcome(id, outcome);
         if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
             self.consumer_manager().decline(c);
+        }
+        if let Outcome::Modify { delivery_failed, .. } = outcome
+            && c.retry_at > self.turn.clock.log
+        {
+            return self.postpone(ledger, id, c, delivery_failed);
         }
         self.settle_range(ledger, id, c.first, c.len.into(), outcome);
     }
@@ -210,10 +195,17 @@ impl Deliverer<'_> {
                 let removal = Exit::Discarded(DiscardReason::Deleted).of(id, first, len);
                 self.queues.remove_messages(self.turn, self.stats, removal);
             }
-            Outcome::Nack if self.requeues_at_back(id) => {
+            Outcome::Nack if self.follows_4_3(id) => {
+                let how =
+                    if self.requeues_at_back(id) { Requeue::AtBack } else { Requeue::InPlace };
+                self.requeue_returned(ledger, id, first, len, how);
+            }
+            Outcome::Nack | Outcome::Fail if !self.follows_4_3(id) && self.requeues_at_back(id) => {
                 self.requeue_counted(ledger, id, first, len, Requeue::AtBack);
             }
-            Outcome::Requeue | Outcome::Nack => self.requeue_failed(ledger, id, first, len),
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail => {
+                self.requeue_failed(ledger, id, first, len)
+            }
             Outcome::Modify { delivery_failed: true, .. } if self.retries_only_poison(id) => {
                 self.requeue_counted(ledger, id, first, len, Requeue::InPlace);
             }
@@ -221,15 +213,7 @@ impl Deliverer<'_> {
                 self.requeue_failed(ledger, id, first, len);
             }
             Outcome::Modify { .. } => {
-                let retry = self.retry_of(id).filter(|retry| retry.returned);
-                if let Some(retry) = retry {
-                    let lease = retry.lease(self.turn.clock.log, 1);
-                    return self.queues.hide(self.turn, id, LeasedRun { first, len, lease });
-                }
-                if let Some(queue) = self.queues.get_mut(id) {
-                    queue.requeue(ledger, first, len);
-                }
-                self.queues.mark_dirty(id);
+                self.requeue_returned(ledger, id, first, len, Requeue::InPlace)
             }
             Outcome::Reject => {
                 self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Rejected);
@@ -247,7 +231,7 @@ impl Deliverer<'_> {
         let Some(queue) = self.queues.get(id) else { return false };
         is_quorum(&queue.def)
             && queue.options().delivery_limit.is_none()
-            && self.retry_of(id).is_none_or(|retry| !retry.failed)
+            && self.retry_of(id).is_none_or(|retry| !retry.failed || queue.follows_4_3())
             // Groups promise their order.
             && queue.owners().is_none()
             && queue.ready.groups().is_none()
@@ -333,7 +317,7 @@ impl Deliverer<'_> {
 
     /// Counts a failed delivery of each message and requeues it. A durable message is ready again once
     /// the count is committed, so that no delivery shows a count that a failover could take back.
-    fn requeue_counted(
+    pub(super) fn requeue_counted(
         &mut self,
         ledger: &Ledger,
         id: QueueId,

@@ -219,7 +219,7 @@ fn page_of(part: &Part) -> Option<(crate::paging::PageKey, u64)> {
 
 /// What is written beside the messages of a run in the queue `to`.
 fn annotations_in(to: &str, run: &MessageRun) -> Annotations {
-    let mut annotations = run.annotations.as_deref().cloned().unwrap_or_default();
+    let mut annotations = run.annotations_to_move();
     if let Some(death) = annotations.deaths.iter().find(|death| &*death.queue == to) {
         annotations.exchange = Some(Arc::clone(&death.exchange));
         annotations.routing_key = death.routing_keys.first().cloned();

@@ -154,7 +154,7 @@ impl Queue {
     /// Finds the held messages that a browser has not seen; returns how many looks that took.
     fn find_held(&self, ledger: &Ledger, browser: &mut Browser, looks_max: u64) -> u64 {
         // With strict groups, ready messages have no priorities.
-        let priorities = self.priorities.filter(|_| self.ready.groups().is_none());
+        let priorities = self.levels().filter(|_| self.ready.groups().is_none());
         let mut looks = 0;
         while looks < looks_max
             && let Some((from, len)) = browser.unsearched.first()

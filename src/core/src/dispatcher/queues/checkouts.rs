@@ -18,6 +18,8 @@ pub(crate) struct Checkout {
     pub(crate) deadline: Time,
     /// When they were delivered, in monotonic time.
     pub(crate) since: Time,
+    /// When the holder wants them delivered again if it returns them, in log time; 0 for no wish.
+    pub(crate) retry_at: Time,
     pub(crate) holder: Holder,
 }
 
@@ -34,8 +36,30 @@ pub(crate) struct Holder {
     pub(crate) window: Option<WindowId>,
     /// Whether the consumer is a mesh link.
     pub(crate) is_link: bool,
-    /// Whether the deadline follows the queue's consumer timeout.
-    pub(crate) has_queue_timeout: bool,
+    pub(crate) timeout: Timeout,
+}
+
+/// Which consumer timeout applies to a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timeout {
+    /// None. It may have a lease instead.
+    Never,
+    /// Its own, in milliseconds.
+    Own(u64),
+    /// Its queue's, or else the broker's default.
+    OfQueue { default_ms: Option<u64> },
+}
+
+impl Timeout {
+    /// Its milliseconds in a queue whose timeout is `queue_ms`.
+    #[inline]
+    pub(crate) fn ms(self, queue_ms: Option<u64>) -> Option<u64> {
+        match self {
+            Timeout::Never => None,
+            Timeout::Own(ms) => Some(ms),
+            Timeout::OfQueue { default_ms } => queue_ms.or(default_ms),
+        }
+    }
 }
 
 impl Checkout {
@@ -45,10 +69,8 @@ impl Checkout {
 
     /// Its deadline if its queue has this consumer timeout.
     pub(crate) fn deadline_with(&self, timeout_ms: Option<u64>) -> Time {
-        if !self.holder.has_queue_timeout {
-            return self.deadline;
-        }
-        timeout_ms.map_or(Time::NEVER, |ms| self.since + Duration::from_millis(ms))
+        let timeout @ Timeout::OfQueue { .. } = self.holder.timeout else { return self.deadline };
+        timeout.ms(timeout_ms).map_or(Time::NEVER, |ms| self.since + Duration::from_millis(ms))
     }
 }
 
@@ -84,6 +106,7 @@ impl Checkouts {
             && last.end() == checkout.first
             && last.epoch == checkout.epoch
             && last.deadline == checkout.deadline
+            && last.retry_at == checkout.retry_at
             && last.holder == checkout.holder
         {
             last.len += checkout.len;
@@ -280,10 +303,10 @@ mod tests {
             consumer_number: 1,
             window: None,
             is_link: false,
-            has_queue_timeout: false,
+            timeout: Timeout::Never,
         };
         let (epoch, deadline) = (LeaseEpoch(epoch), Time::NEVER);
-        Checkout { first, len, epoch, deadline, since: Time(0), holder }
+        Checkout { first, len, epoch, deadline, since: Time(0), retry_at: Time(0), holder }
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub use self::attributes::PAUSED;
 pub(crate) use self::attributes::{TRASH_RECORD, check_attributes, without_deletion};
 pub use self::browsing::SEARCHES;
 pub(crate) use self::browsing::{Next, is_search};
-pub(crate) use self::checkouts::{Checkout, Holder};
+pub(crate) use self::checkouts::{Checkout, Holder, Timeout};
 pub use self::cut::CUT_IDLE_TIME;
 pub(crate) use self::cut::Cut;
 pub(crate) use self::delivery_delay::{DelayChange, delay_lease};

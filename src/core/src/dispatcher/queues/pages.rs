@@ -258,18 +258,25 @@ impl Queues {
         for s in settlements {
             let Some(queue) = self.table.get(&s.queue) else { continue };
             let has_target = queue.has_dead_letter_target();
-            let may_move = match self.effective_outcome(s.queue, s.outcome) {
+            let needs_pages = match self.effective_outcome(s.queue, s.outcome) {
+                // Returns are counted in the message's annotations.
+                Outcome::Nack | Outcome::Modify { delivery_failed: false, .. }
+                    if queue.follows_4_3() =>
+                {
+                    true
+                }
                 Outcome::Reject => has_target,
                 Outcome::DeadLetter(_) => true,
                 Outcome::Requeue
                 | Outcome::Nack
+                | Outcome::Fail
                 | Outcome::Modify { delivery_failed: true, .. } => {
                     (has_target || queue.retries_poison())
                         && queue.options().delivery_limit.is_some()
                 }
                 Outcome::Accept | Outcome::Delete | Outcome::Modify { .. } => false,
             };
-            if !may_move {
+            if !needs_pages {
                 continue;
             }
             let Some(checkouts) = &queue.checkouts else { continue };

@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 
 use isthmus_model::internal::Internal;
-use isthmus_model::{QueueDef, Sequence};
+use isthmus_model::{Encodings, QueueDef, Sequence};
 
 use super::Queue;
 use crate::policy::is_quorum;
@@ -15,8 +15,9 @@ const JMS_MAX: u8 = 9;
 /// The highest priority in a quorum queue without `x-max-priority`.
 const QUORUM_MAX: u8 = 31;
 
-/// RabbitMQ's quorum queues treat priorities up to this one as normal. It is the default of AMQP 1.0
-/// and JMS, whose messages would otherwise overtake those of other protocols.
+/// RabbitMQ 4.2's quorum queues treat priorities up to this one as normal, and 4.3's give it to messages
+/// without one. It is the default of AMQP 1.0 and JMS, whose messages would otherwise overtake those
+/// of other protocols.
 const QUORUM_NORMAL: u8 = 4;
 
 /// The priorities that a queue distinguishes. Others count as the nearest of them.
@@ -27,18 +28,30 @@ pub(super) struct Priorities {
 }
 
 impl Priorities {
-    pub(super) fn of(def: &QueueDef) -> Option<Priorities> {
+    pub(super) fn of(def: &QueueDef, follows_4_3: bool) -> Option<Priorities> {
         let (min, max) = match def.options.priority_max {
             Some(max) => (0, max),
             None if !is_quorum(def) => return None,
+            None if follows_4_3 => (0, QUORUM_MAX),
             None => (QUORUM_NORMAL, QUORUM_MAX),
         };
         Some(Priorities { min, max: NonZeroU8::new(max)? })
     }
+}
 
+/// How a queue finds the level of a message.
+#[derive(Clone, Copy)]
+pub(super) struct Levels {
+    priorities: Priorities,
+    /// If a message without a priority is normal instead of the lowest. Only its head tells.
+    encodings: Option<Encodings>,
+}
+
+impl Levels {
     #[inline]
-    fn level(self, priority: u8) -> u8 {
-        priority.min(self.max.get()).saturating_sub(self.min)
+    pub(super) fn of(self, priority: Option<u8>) -> u8 {
+        let priority = priority.unwrap_or(if self.encodings.is_some() { QUORUM_NORMAL } else { 0 });
+        priority.min(self.priorities.max.get()).saturating_sub(self.priorities.min)
     }
 }
 
@@ -46,18 +59,24 @@ impl Priorities {
 /// queue has no priorities.
 pub(super) fn by_priority(
     part: &Part,
-    priorities: Option<Priorities>,
+    levels: Option<Levels>,
 ) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {
-    let (mut at, len) = (0, priorities.map_or(0, |_| part.len() as u32));
+    let (mut at, len) = (0, levels.map_or(0, |_| part.len() as u32));
     std::iter::from_fn(move || {
-        let (first, priorities) = (at, priorities.filter(|_| at < len)?);
-        at += part.alike_in_priority(first, |priority| priorities.level(priority));
-        let level = priorities.level(part.priority(first));
+        let (first, levels) = (at, levels.filter(|_| at < len)?);
+        at += part.alike_in_priority(first, levels.encodings, |priority| levels.of(priority));
+        let level = levels.of(part.priority(first, levels.encodings));
         Some((level, part.first() + u64::from(first), u64::from(at - first)))
     })
 }
 
 impl Queue {
+    #[inline]
+    pub(super) fn levels(&self) -> Option<Levels> {
+        let priorities = self.priorities?;
+        Some(Levels { priorities, encodings: self.rare().and_then(|rare| rare.rabbitmq_4_3) })
+    }
+
     /// `prioritized-messages` gives priorities to a queue that was declared without them.
     fn wanted_priorities(&self) -> Option<Priorities> {
         if self.def.options.priority_max.is_some() || is_quorum(&self.def) {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use isthmus_model::internal::{Internal, PARKED_PREFIX, TRASH_PREFIX};
 use isthmus_model::{
-    Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId, SharedFilter,
-    Table, Time,
+    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+    SharedFilter, Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -32,7 +32,7 @@ use crate::dispatcher::streams::Stream;
 use crate::dispatcher::turn::Turn;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
-use crate::policy::{Effective, Retry, TransientMessages, is_quorum};
+use crate::policy::{Effective, Retry, TransientMessages, follows_4_3, is_quorum};
 use crate::{Ledger, MessageRun, Part, RunMap};
 
 /// One queue: the order of its messages, its consumers, and the messages that are not in the log.
@@ -107,7 +107,7 @@ struct PolicyEffects {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Requeue {
     InPlace,
-    /// Behind all ready messages, whatever their priority.
+    /// Behind the ready messages of the default priority, whatever its own.
     AtBack,
     /// In place, once the lease has ended.
     Hidden(Lease),
@@ -212,6 +212,8 @@ pub(crate) struct RareState {
     pub(crate) owners: Option<Box<Owners>>,
     /// If its consumers may hold messages for so many milliseconds only.
     pub(crate) consumer_timeout_ms: Option<u64>,
+    /// If it [follows RabbitMQ 4.3](follows_4_3): how it reads which messages have a priority.
+    pub(super) rabbitmq_4_3: Option<Encodings>,
     /// If messages that come back are tried again later.
     pub(crate) retry: Option<Retry>,
     /// If its messages are deleted after some time.
@@ -237,9 +239,17 @@ impl Queue {
         let stream = def.is_stream().then(|| Stream::new(&def));
         let is_trash = def.name.starts_with(TRASH_PREFIX);
         let is_parking = def.name.starts_with(PARKED_PREFIX);
-        let rare = (stream.is_some() || is_trash || is_parking).then(|| {
+        let is_4_3 = follows_4_3(&def, turn.options.rabbitmq);
+        let rare = (stream.is_some() || is_trash || is_parking || is_4_3).then(|| {
             let stream = stream.map(Box::new);
-            Box::new(RareState { stream, is_trash, is_parking, ..RareState::default() })
+            let rabbitmq_4_3 = is_4_3.then_some(turn.options.encodings);
+            Box::new(RareState {
+                stream,
+                is_trash,
+                is_parking,
+                rabbitmq_4_3,
+                ..RareState::default()
+            })
         });
         let delays = Delays::of(&def, turn.options.encodings).map(Box::new);
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
@@ -254,7 +264,7 @@ impl Queue {
             vhost: Arc::clone(vhost),
             can_expire: def.options.message_ttl_ms.is_some(),
             policy_effects: None,
-            priorities: Priorities::of(&def),
+            priorities: Priorities::of(&def, is_4_3),
             transient_by_type: if def.is_stream() || is_quorum(&def) || is_on_the_way {
                 Some(TransientMessages::Store)
             } else {
@@ -427,7 +437,7 @@ impl Queue {
             stream.apply_policies(&policies, &self.def);
         }
         let options = policies.options_with(&self.def, self.attributes().map(|set| &**set));
-        let retry = policies.retry(&self.def);
+        let retry = policies.retry(&self.def, self.follows_4_3());
         let consumer_timeout_ms = policies.consumer_timeout_ms(&self.def);
         // As in RabbitMQ: with `drop-head`, held dead letters would defeat the length limit.
         let at_least_once =
@@ -464,6 +474,12 @@ impl Queue {
     #[inline]
     pub(crate) fn consumer_timeout_ms(&self) -> Option<u64> {
         self.rare()?.consumer_timeout_ms
+    }
+
+    /// See [`follows_4_3`].
+    #[inline]
+    pub(crate) fn follows_4_3(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.rabbitmq_4_3.is_some())
     }
 
     /// Its unsettled deliveries, to be changed.
@@ -696,7 +712,8 @@ impl Queue {
         match how {
             Requeue::InPlace => self.requeue(ledger, first, len),
             Requeue::AtBack => {
-                self.ready.append(0, first, len, false);
+                let level = self.levels().map_or(0, |levels| levels.of(None));
+                self.ready.append(level, first, len, false);
                 self.each_part(ledger, first, len, |queue, part| {
                     queue.ready_bytes += part.body_bytes();
                 });
@@ -711,12 +728,12 @@ impl Queue {
     /// new ones, and only their count tells.
     #[inline]
     pub(crate) fn has_failed(&self, run: &MessageRun) -> bool {
-        run.delivery_count > 0 && is_quorum(&self.def)
+        run.acquired_count() > 0 && is_quorum(&self.def)
     }
 
     /// Delivered messages are ready again, at their old positions.
     pub(crate) fn requeue(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
-        let priorities = self.priorities;
+        let priorities = self.levels();
         if priorities.is_none() {
             self.ready.requeue(0, first, len);
         }
@@ -737,7 +754,7 @@ impl Queue {
         if self.priorities.is_none() {
             return self.ready.push(0, part.first(), part.len());
         }
-        for (priority, first, len) in by_priority(part, self.priorities) {
+        for (priority, first, len) in by_priority(part, self.levels()) {
             self.ready.push(priority, first, len);
         }
     }

@@ -95,7 +95,11 @@ impl Traffic {
 
     /// Whether the protocol with this index is AMQP 0-9-1, whose clients expect RabbitMQ's rules.
     pub(crate) fn is_amqp091(&self, index: u8) -> bool {
-        self.protocols[usize::from(index)].protocol == "AMQP 0-9-1"
+        self.protocol_name(index) == "AMQP 0-9-1"
+    }
+
+    pub(crate) fn protocol_name(&self, index: u8) -> &str {
+        self.protocols[usize::from(index)].protocol
     }
 
     /// Counts a link, and returns its protocol. `new` describes it if it is not in the table.

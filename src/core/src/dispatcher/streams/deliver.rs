@@ -336,8 +336,10 @@ impl StreamManager<'_> {
         let key = self.queues.stream_mut(id).and_then(|s| s.readers.get(&epoch).copied());
         let Some(key) = key else { return };
         let Some(reader) = self.consumers[key].reader.as_deref_mut() else { return };
-        let is_requeued =
-            matches!(outcome, Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. });
+        let is_requeued = matches!(
+            outcome,
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail | Outcome::Modify { .. }
+        );
         if is_requeued && reader.name.is_some() {
             let (mut at, end) = (first, first.saturating_add(len.into()));
             while let Some((from, len)) = reader.unsettled.next_from(at).filter(|r| r.0 < end) {

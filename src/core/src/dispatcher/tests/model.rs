@@ -468,7 +468,7 @@ impl Model {
     fn end(&mut self, index: usize, outcome: Outcome) -> Option<Change> {
         let copy = &mut self.copies[index];
         let failed = match outcome {
-            Outcome::Requeue | Outcome::Nack => true,
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail => true,
             Outcome::Modify { delivery_failed, .. } => delivery_failed,
             Outcome::Accept | Outcome::Delete => {
                 copy.place = Place::Gone;

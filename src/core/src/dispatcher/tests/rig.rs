@@ -136,6 +136,7 @@ impl Rig {
             transaction_bytes_max: u64::MAX,
             relaxes_redeclaration: false,
             deduplicates_while_queued: false,
+            rabbitmq: isthmus_model::RabbitMqRules::default(),
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),

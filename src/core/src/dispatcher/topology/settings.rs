@@ -13,7 +13,7 @@ use isthmus_model::{
 use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
 use crate::dispatcher::turn::{Effect, check_nesting};
-use crate::policy::{Policy, TopicMoves, is_quorum};
+use crate::policy::{DISCONNECTED_TIMEOUT, Policy, TopicMoves, is_quorum};
 use crate::{Fact, Ledger};
 
 /// The argument that says which type a queue has.
@@ -83,6 +83,10 @@ impl Declarations<'_> {
                     .map_err(|error| CommandError::Invalid(error.to_string()))?;
                 if policy.definition().discards_undeliverable.is_some() {
                     ledger.formats().check_newest("the policy key 'undeliverable'")?;
+                }
+                if policy.without_effect().iter().any(|key| &**key == DISCONNECTED_TIMEOUT) {
+                    let what = format!("the policy key '{DISCONNECTED_TIMEOUT}'");
+                    ledger.formats().check_newest(&what)?;
                 }
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }

@@ -13,7 +13,8 @@ mod shares;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, BindingFilters, Calendar, CronZone, Encodings, FilterContext, LeaseEpoch, Time,
+    Batch, BindingFilters, Calendar, CronZone, Encodings, FilterContext, LeaseEpoch, RabbitMqRules,
+    Time,
 };
 
 use self::budget::Budget;
@@ -211,6 +212,8 @@ pub struct DispatcherOptions {
     pub relaxes_redeclaration: bool,
     /// Whether queues with cache arguments also compare with their messages, instead of a cache.
     pub deduplicates_while_queued: bool,
+    /// Which RabbitMQ the queues follow.
+    pub rabbitmq: RabbitMqRules,
     /// The time zone of cron schedules.
     pub cron_zone: CronZone,
     /// The key that names are made with: random, so that clients cannot guess each other's.

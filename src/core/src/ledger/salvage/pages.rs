@@ -29,7 +29,8 @@ pub trait DamagedPages {
 /// All messages of the page at `key`, as its index would describe them.
 pub(super) fn describe(queue: QueueId, key: PageKey, runs: Vec<MessageRun>) -> Option<PagedRun> {
     let parts = runs.into_iter().map(Part::Here).collect();
-    let gathered = Gathered { queue, is_held: false, has_groups: false, parts };
+    let gathered =
+        Gathered { queue, is_held: false, has_groups: false, marks_zero_priority: false, parts };
     let (page, written) = gathered.write(Encodings(&[]), |_| None).ok()??.stored_at(key);
     let positions: Vec<_> =
         written.iter().map(|run| ((run.first - page.first) as u32, run.len)).collect();

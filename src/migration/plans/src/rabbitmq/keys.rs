@@ -1,4 +1,4 @@
-//! The keys of RabbitMQ 3.8 to 4.2 and its plugins, as `rabbitmq.conf` spells them.
+//! The keys of RabbitMQ 3.8 to 4.3 and its plugins, as `rabbitmq.conf` spells them.
 
 use std::sync::LazyLock;
 
@@ -110,6 +110,7 @@ const GROUPS: &[Group] = &[
         Changed,
         "is not imported; Isthmus keeps its default",
         "heartbeat {,initial_}frame_max {channel,connection}_max max_message_size \
+         max_channels{,_per_connection} \
          {,ssl_}handshake_timeout vm_memory_high_watermark.{relative,absolute} \
          disk_free_limit.absolute total_memory_available_override_value cluster_name \
          mqtt.{vhost,exchange,prefetch,subscription_ttl,max_session_expiry_interval_seconds} \
@@ -209,10 +210,16 @@ const GROUPS: &[Group] = &[
         "list the nodes in cluster.nodes; see the guide to clusters",
         "cluster_formation.* autocluster.*",
     ),
+    Group(Manual, "set amqp.consumer_timeout to a duration", "consumer_timeout"),
     Group(
-        Manual,
-        "there is no default timeout; set consumer-timeout in a policy",
-        "consumer_timeout",
+        Changed,
+        "a timeout cancels only the consumer, if its client supports that",
+        "consumer_timeout_response",
+    ),
+    Group(
+        Changed,
+        "messages are requeued when their consumer's connection ends",
+        "consumer_disconnected_timeout",
     ),
     Group(Manual, "set alarms.disk_free to a size", "disk_free_limit.relative"),
     Group(

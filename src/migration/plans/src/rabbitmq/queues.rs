@@ -1,12 +1,60 @@
-//! How queues behave differently, and RabbitMQ 3's quorum queues, which have no delivery limit.
+//! How queues behave differently, and the rules for them that depend on RabbitMQ's version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::definitions::Object;
 use super::plugins::DEDUPLICATION;
+use super::source::Source;
 use crate::Outcome::{Changed, Manual};
+use crate::Plan;
+
+/// The keys of `rabbitmq.conf` that earlier releases refuse.
+const KEYS_OF_4_3: [&str; 4] = [
+    "consumer_disconnected_timeout",
+    "consumer_timeout_response",
+    "max_channels",
+    "max_channels_per_connection",
+];
+
+/// The major and minor version in a plan's product.
+fn version(product: &str) -> Option<(u32, u32)> {
+    let mut numbers = product.strip_prefix("RabbitMQ ")?.split('.').map(|it| it.parse().ok());
+    Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
+}
+
+/// Selects the rules of the source's version, and its default consumer timeout.
+pub(super) fn keep_rules(source: &Source, plan: &mut Plan) {
+    let has_new_keys = source.entries.iter().any(|entry| KEYS_OF_4_3.contains(&&*entry.key));
+    let version = version(&plan.product).or(has_new_keys.then_some((4, 3)));
+    let mut details = vec!["classic queues also set x-delivery-count"];
+    match version {
+        Some(version) if version >= (4, 3) => {
+            plan.set("amqp.rabbitmq_version", "4.3");
+            details.push(
+                "the broker must run with the plan's amqp.rabbitmq_version, or a nack counts \
+                 towards the delivery limit",
+            );
+        }
+        Some(_) => {}
+        None => details.push(
+            "the version is unknown, so quorum queues have a default delivery limit of 20 and count \
+             nacks, as in RabbitMQ 4.0 to 4.2. For another version, add rabbit_version to the \
+             definitions and plan again",
+        ),
+    }
+    if source.entries.iter().all(|entry| entry.key != "consumer_timeout") {
+        // A guess could end consumers for which the operator has raised the timeout.
+        if source.is_running || !source.is_complete {
+            details
+                .push("consumer_timeout is unknown, so there is none; see amqp.consumer_timeout");
+        } else if version.is_none_or(|version| version >= (3, 9)) {
+            plan.set("amqp.consumer_timeout", "30m");
+        }
+    }
+    plan.note(Changed, source.origin.clone(), "all queues", details.join("; "));
+}
 
 pub(super) fn classify(queue: &mut Object) {
     // Exports of 3.8 to 3.13 repeat the type, or have it only here.
@@ -18,7 +66,7 @@ pub(super) fn classify(queue: &mut Object) {
     let arguments = queue.value["arguments"].clone();
     if arguments["x-queue-type"] == "quorum" {
         let detail = "under a delivery limit a requeued message keeps its position, priorities \
-                      above 4 are strict, and reject-publish applies at the exact limit";
+                      are strict, and reject-publish applies at the exact limit";
         queue.note(Changed, detail);
     } else if arguments["x-queue-type"] == "stream" {
         queue.note(Changed, "its retention is stricter; see the guide to streams");
@@ -39,27 +87,23 @@ pub(super) fn is_inactive(policy: &Value) -> bool {
 
 /// Adds an operator policy that lifts the default limit, since explicit limits still win over it.
 pub(super) fn keep_delivery_limits(objects: &mut Vec<Object>, product: &str) {
-    let version = product.strip_prefix("RabbitMQ ");
-    if version.is_some_and(|version| !version.starts_with("3.")) {
+    if version(product).is_none_or(|(major, _)| major > 3) {
         return;
     }
-    let mut vhosts = BTreeMap::new();
-    for object in objects.iter_mut() {
+    // Applications may declare quorum queues in any virtual host.
+    let (mut vhosts, mut with_quorum_queues) = (BTreeMap::new(), BTreeSet::new());
+    for object in objects.iter().filter(|object| !object.is_dropped) {
         let value = &object.value;
         let (field, types) = match object.section {
             "queues" => ("vhost", [&value["type"], &value["arguments"]["x-queue-type"]]),
             "vhosts" => ("name", [value, &value["metadata"]].map(|it| &it["default_queue_type"])),
             _ => continue,
         };
-        if object.is_dropped || types.iter().all(|kind| **kind != "quorum") {
-            continue;
-        }
-        if version.is_some() {
+        if object.is("vhosts") {
             vhosts.insert(object.text(field).to_owned(), object.origin.clone());
-        } else {
-            let detail = "the default delivery limit of quorum queues is 20, as in RabbitMQ 4; \
-                          for RabbitMQ 3, add rabbit_version to the definitions and plan again";
-            object.note(Changed, detail);
+        }
+        if types.iter().any(|kind| **kind == "quorum") {
+            with_quorum_queues.insert(object.text(field).to_owned());
         }
     }
     for other in objects.iter_mut().filter(|object| object.is("parameters")) {
@@ -74,7 +118,8 @@ pub(super) fn keep_delivery_limits(objects: &mut Vec<Object>, product: &str) {
         {
             let detail = "its quorum queues get a delivery limit of 20; to keep none, add a copy for \
                           quorum_queues with delivery-limit -1 and a higher priority";
-            other.note(Manual, detail);
+            let is_in_use = with_quorum_queues.contains(other.text("vhost"));
+            other.note(if is_in_use { Manual } else { Changed }, detail);
         }
     }
     for (vhost, origin) in vhosts {

@@ -41,6 +41,7 @@ pub fn plan_running(api: &dyn Api) -> Result<Option<Plan>, Error> {
     };
     let mut source = Source::new(origin("overview"));
     source.has_definitions = true;
+    source.is_running = true;
     source.objects = definitions::split(Objects::of(document, &origin("definitions")), &mut plan);
     plan.product = format!("RabbitMQ {version}");
     // Hosted brokers may refuse these; the definitions suffice for a plan.

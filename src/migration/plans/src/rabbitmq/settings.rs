@@ -6,14 +6,19 @@ use crate::conf::{Entry, Limit};
 use crate::{Outcome, Plan};
 
 const CENTURY_S: i64 = 36_500 * 86_400;
+const DECADE_MS: i64 = 3650 * 86_400_000;
 
 /// Where the lowest value is not 0, RabbitMQ's 0 is no limit.
-const LIMITS: [(&str, Limit); 17] = [
+const LIMITS: [(&str, Limit); 21] = [
     ("heartbeat", Limit("amqp.heartbeat", 0..=65_535, "s")),
     ("frame_max", Limit("limits.frame_bytes_max", 4096..=16 << 20, "")),
     ("initial_frame_max", Limit("amqp.initial_frame_bytes_max", 4096..=128 << 10, "")),
     ("channel_max", Limit("limits.channels_max", 1..=65_535, "")),
+    ("max_channels", Limit("limits.channels_max", 1..=65_535, "")),
+    ("max_channels_per_connection", Limit("limits.channels_max", 1..=65_535, "")),
     ("connection_max", Limit("limits.connections_max", 1..=1_000_000, "")),
+    ("max_connections", Limit("limits.connections_max", 1..=1_000_000, "")),
+    ("consumer_timeout", Limit("amqp.consumer_timeout", 0..=DECADE_MS, "ms")),
     ("max_message_size", Limit("limits.message_bytes_max", 1024..=512 << 20, "")),
     ("handshake_timeout", Limit("limits.handshake_timeout", 100..=300_000, "ms")),
     ("ssl_handshake_timeout", Limit("tls.handshake_timeout", 100..=60_000, "ms")),
@@ -58,6 +63,7 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
     for (key, limit) in &LIMITS {
         let Some(entry) = source.get(key) else { continue };
         let number = match entry.text() {
+            Some("infinity" | "undefined" | "false") if *key == "consumer_timeout" => Some(0),
             Some("infinity" | "undefined") => Some(i64::MAX),
             Some("0") if *limit.1.start() > 0 => Some(i64::MAX),
             _ if *key == "mqtt.subscription_ttl" => entry.number().map(|ms| ms / 1000),
@@ -102,9 +108,7 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
 /// What differs although no key is set.
 fn defaults(source: &Source, plan: &mut Plan) {
     plan.set("auth.subscription_permissions", true);
-    let detail = "there is no default consumer timeout, and redeliveries have x-delivery-count; see \
-                  the guide to the differences from RabbitMQ";
-    plan.note(Outcome::Changed, source.origin.clone(), "all queues", detail);
+    super::queues::keep_rules(source, plan);
     if is_enabled(source, "stomp") || is_enabled(source, "web_stomp") {
         let detail = "is not verified, so STOMP consumers must not trust it";
         plan.note(Outcome::Changed, source.origin.clone(), "STOMP's user-id header", detail);

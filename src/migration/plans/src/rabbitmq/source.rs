@@ -65,6 +65,8 @@ pub(super) struct Source {
     pub(super) objects: Vec<Object>,
     /// Whether all settings that decide who may log in are known.
     pub(super) is_complete: bool,
+    /// Whether it is read through the management API, which does not show the configuration.
+    pub(super) is_running: bool,
     /// Whether definitions take the place of the default user.
     pub(super) has_definitions: bool,
     /// Whether a broker starts from the plan.
@@ -80,6 +82,7 @@ impl Source {
             plugins: None,
             objects: Vec::new(),
             is_complete: true,
+            is_running: false,
             has_definitions: false,
             is_live: false,
             seen: HashSet::new(),

@@ -163,7 +163,7 @@ impl Books {
             Outcome::Accept => Exit::Acknowledged,
             Outcome::Delete => Exit::Discarded(DiscardReason::Deleted),
             Outcome::Reject | Outcome::DeadLetter(_) => Exit::DeadLettered(DeathReason::Rejected),
-            Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => return,
+            Outcome::Requeue | Outcome::Nack | Outcome::Fail | Outcome::Modify { .. } => return,
         };
         self.request(got, exit);
     }

@@ -308,7 +308,9 @@ impl Following {
                 }
                 let event = match settlement.outcome {
                     Outcome::Accept | Outcome::Delete => Kind::Ack,
-                    Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => Kind::Requeue,
+                    Outcome::Requeue | Outcome::Nack | Outcome::Fail | Outcome::Modify { .. } => {
+                        Kind::Requeue
+                    }
                     Outcome::Reject | Outcome::DeadLetter(_) => Kind::Reject,
                 };
                 let mut shown = self.show(traced, event, None, false);
