@@ -83,10 +83,10 @@ def users(broker):
 def test_rabbitmq_is_planned_at_every_start_but_its_default_user_is_created_once(tmp_path, ports, monkeypatch):
     monkeypatch.setenv("APP_PASSWORD", "from the environment")
     conf = "listeners.tcp.default = 127.0.0.1:{}\ndefault_user = app\ndefault_pass = $(APP_PASSWORD)\n"
-    source = write(tmp_path / "etc", {"rabbitmq.conf": conf.format(ports[0]) + "consumer_timeout = 60000"})
+    source = write(tmp_path / "etc", {"rabbitmq.conf": conf.format(ports[0]) + "channel_max_per_node = 60"})
     with Planned(tmp_path / "data", source) as broker:
         assert broker.ports.keys() == {"amqp", "http"}
-        assert "consumer_timeout: there is no default timeout" in broker.log()
+        assert "channel_max_per_node: " in broker.log()
         channel(ports[0], "app", "from the environment").connection.close()
         assert users(broker) == {"app"}
         must(broker, "users", "delete", "app", "--yes")

@@ -285,6 +285,38 @@ fn only_rabbitmq_3_gets_a_policy_against_the_delivery_limit() {
 }
 
 #[test]
+fn the_version_selects_the_rules_for_queues_that_are_declared_later() {
+    for (version, policies, rules, report) in [
+        (json!("3.13.7"), 2, json!(null), "x-delivery-count"),
+        (json!("4.2.5"), 0, json!(null), "x-delivery-count"),
+        (json!("4.3.2"), 0, json!("4.3"), "nack"),
+        (json!("4.10.0"), 0, json!("4.3"), "nack"),
+        (json!(null), 0, json!(null), "the version is unknown"),
+    ] {
+        let vhosts = json!([{ "name": "/" }, { "name": "shop" }]);
+        let definitions = json!({ "rabbit_version": version, "vhosts": vhosts });
+        let plan = plan(&[("definitions.json", &definitions.to_string())]);
+        assert_eq!(defined(&plan, "parameters").len(), policies, "{version}");
+        assert_eq!(setting(&plan, "amqp.rabbitmq_version"), rules);
+        assert!(item(&plan, "all queues").detail.contains(report), "{version}");
+    }
+}
+
+#[test]
+fn the_consumer_timeout_is_kept_if_the_configuration_is_known() {
+    for (name, text, timeout) in [
+        ("rabbitmq.conf", "consumer_timeout = 3000", json!("3000ms")),
+        ("rabbitmq.conf", "heartbeat = 10", json!("30m")),
+        ("definitions.json", r#"{"vhosts": []}"#, json!(null)),
+    ] {
+        assert_eq!(setting(&plan(&[(name, text)]), "amqp.consumer_timeout"), timeout, "{text}");
+    }
+    let disabled = "[{rabbit, [{consumer_timeout, undefined}]}].";
+    let plan = plan(&[("rabbitmq.conf", "heartbeat = 10"), ("advanced.config", disabled)]);
+    assert_eq!(setting(&plan, "amqp.consumer_timeout"), "0ms");
+}
+
+#[test]
 fn broken_files_are_errors_with_line_and_cause() {
     let deep = format!("\n{}", "[".repeat(100_000));
     for (name, text, cause) in [

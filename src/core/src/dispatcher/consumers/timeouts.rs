@@ -23,9 +23,9 @@ pub(super) fn timeout_of(
     let has_default = attach.role() == ConsumerRole::Application
         && queue.stream().is_none()
         && match protocol {
-            "AMQP 0-9-1" | "STOMP" => true,
+            "AMQP 0-9-1" => true,
             "AMQP 1.0" => queue.follows_4_3(),
-            _ => false,
+            other => other.starts_with("STOMP"),
         };
     Timeout::OfQueue { default_ms: rules.consumer_timeout_ms.filter(|_| has_default) }
 }

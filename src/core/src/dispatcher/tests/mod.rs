@@ -42,6 +42,7 @@ mod priority;
 mod publish;
 mod queued_keys;
 mod rabbitmq;
+mod rabbitmq_4_3;
 mod restart;
 mod retained;
 mod rig;

@@ -35,11 +35,20 @@ fn order_after(def: QueueDef, outcome: Outcome) -> String {
 #[test]
 fn only_a_nack_in_a_quorum_queue_without_a_limit_goes_to_the_back() {
     assert_eq!(order_after(quorum_queue("q"), Outcome::Nack), "cABd");
+    assert_eq!(order_after(quorum_queue("q"), Outcome::Fail), "cABd");
     assert_eq!(order_after(quorum_queue("q"), Outcome::Requeue), "ABcd");
     assert_eq!(order_after(queue("q"), Outcome::Nack), "ABcd");
     let limited = queue_with("q", |options| options.delivery_limit = Some(5));
     let limited = QueueDef { arguments: quorum_queue("q").arguments, ..limited };
     assert_eq!(order_after(limited, Outcome::Nack), "ABcd");
+}
+
+#[test]
+fn in_rabbitmq_4_3_a_failed_message_keeps_its_position() {
+    let mut def = quorum_queue("q");
+    def.arguments.0.push(("x-delayed-retry-type".into(), Value::String("disabled".into())));
+    assert_eq!(order_after(def.clone(), Outcome::Nack), "cABd");
+    assert_eq!(order_after(def, Outcome::Fail), "ABcd");
 }
 
 #[test]

@@ -200,6 +200,12 @@ impl Rig {
         self.crash();
     }
 
+    /// A new term begins with these rules.
+    pub(super) fn follow_rabbitmq(&mut self, rules: isthmus_model::RabbitMqRules) {
+        self.options.rabbitmq = rules;
+        self.crash();
+    }
+
     /// Opens a session of an AMQP 0-9-1 client.
     pub(super) fn open_amqp091(&mut self, name: &str) {
         let session = self.open(name);
