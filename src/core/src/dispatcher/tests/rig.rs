@@ -136,6 +136,7 @@ impl Rig {
             transaction_bytes_max: u64::MAX,
             relaxes_redeclaration: false,
             deduplicates_while_queued: false,
+            rabbitmq: isthmus_model::RabbitMqRules::default(),
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),
@@ -196,6 +197,12 @@ impl Rig {
     /// A new term begins in which queues ignore cache arguments, as with RabbitMQ's plugin.
     pub(super) fn deduplicate_while_queued(&mut self) {
         self.options.deduplicates_while_queued = true;
+        self.crash();
+    }
+
+    /// A new term begins with these rules.
+    pub(super) fn follow_rabbitmq(&mut self, rules: isthmus_model::RabbitMqRules) {
+        self.options.rabbitmq = rules;
         self.crash();
     }
 
