@@ -1,8 +1,13 @@
 //! Groups: messages of a queue that belong together and stay in order.
 
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+
 use isthmus_model::{Batch, Encoding, Encodings, Record, Table, Value};
 
+use crate::MessageRun;
 use crate::dedup::DedupKey;
+use crate::topology::write_value;
 
 pub use isthmus_model::attributes::GROUPS;
 
@@ -74,6 +79,84 @@ pub(crate) fn membership(encoding: &dyn Encoding, head: &[u8]) -> Option<Member>
     let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
     let sequence = properties.headers.get(SEQUENCE_HEADER).and_then(number);
     Some(Member { group, closes: sequence.is_some_and(|sequence| sequence < 0) })
+}
+
+/// Whether the sender has set `JMSXGroupID`, as a header or through JMS. AMQP 1.0's `group-id` and
+/// SQS's `MessageGroupId` do not count, because RabbitMQ and SQS tie no consumer to them.
+pub(crate) fn has_jms_group(encoding: &dyn Encoding, head: &[u8]) -> bool {
+    let has_name = || head.windows(GROUP_HEADER.len()).any(|part| part == GROUP_HEADER.as_bytes());
+    encoding.may_have_group(head)
+        && (has_name() || encoding.is_jms(head))
+        && membership(encoding, head).is_some()
+}
+
+/// The value of a header, or of the property that JMS knows by this name.
+pub(crate) fn header_value(
+    encodings: Encodings,
+    batch: &Batch,
+    record: &Record,
+    name: &str,
+) -> Option<Value> {
+    let (encoding, head) = (encodings.get(batch.encoding)?, batch.head(record));
+    let header = encoding.headers(head).0.into_iter().find(|(other, _)| other == name);
+    header.map(|(_, value)| value).filter(|value| *value != Value::Null).or_else(|| {
+        let text = match name {
+            GROUP_HEADER | "_AMQ_GROUP_ID" => {
+                encoding.property(head, GROUP_PROPERTY).or_else(|| {
+                    encoding.may_have_group(head).then(|| encoding.properties(head))?.group_id
+                })
+            }
+            "JMSCorrelationID" => encoding.property(head, "correlation_id"),
+            "JMSType" => encoding.property(head, "type"),
+            _ => None,
+        };
+        text.map(Value::String)
+    })
+}
+
+/// The size of a key's number. With so many bits, a million keys hardly ever share one.
+pub(crate) const GROUP_BITS: u32 = 55;
+
+/// What a queue that is ordered by key takes as a message's group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum OrderKey {
+    Header(Arc<str>),
+    RoutingKey,
+}
+
+impl OrderKey {
+    /// The number of the key of a message in `run`; 0 if the key is missing or empty. These numbers
+    /// are not stored.
+    pub(crate) fn number(&self, encodings: Encodings, run: &MessageRun, record: &Record) -> u64 {
+        let OrderKey::Header(name) = self else {
+            let rerouted = run.annotations.as_ref().and_then(|added| added.routing_key.as_deref());
+            return key_number(
+                rerouted.unwrap_or_else(|| run.batch.routing_key(record)).as_bytes(),
+            );
+        };
+        match header_value(encodings, &run.batch, record, name) {
+            None => 0,
+            Some(Value::String(text)) => key_number(text.as_bytes()),
+            Some(Value::Binary(bytes)) => key_number(&bytes),
+            // STOMP and MQTT can send a number only as text.
+            Some(Value::Int(number)) => key_number(number.to_string().as_bytes()),
+            Some(Value::Uint(number)) => key_number(number.to_string().as_bytes()),
+            Some(other) => {
+                let mut bytes = Vec::new();
+                write_value(&other, &mut bytes);
+                key_number(&bytes)
+            }
+        }
+    }
+}
+
+fn key_number(key: &[u8]) -> u64 {
+    if key.is_empty() {
+        return 0;
+    }
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    (hasher.finish() >> (u64::BITS - GROUP_BITS)).max(1)
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod internal;
 mod jms_keys;
 mod names;
 mod needs;
+mod order_keys;
 mod queue_types;
 mod retry;
 mod stream_keys;
@@ -29,6 +30,7 @@ use isthmus_model::jms::virtual_topic;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
+use isthmus_rate::Rate;
 use thiserror::Error;
 
 pub use self::dedup_keys::DedupKeys;
@@ -43,6 +45,7 @@ pub use self::needs::{Need, Subject};
 use self::queue_types::SkippedTypes;
 pub use self::retry::{Retry, RetryType};
 pub use self::topic_moves::{CopiedQueues, Subscribed, TopicMoves};
+use crate::groups::OrderKey;
 pub use isthmus_pattern::{NameSet, Names, escape};
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.
@@ -126,6 +129,14 @@ pub enum PolicyError {
         /// The key that is given.
         key: &'static str,
         /// The key that is missing.
+        other: &'static str,
+    },
+    /// Two keys cannot both have their effect.
+    #[error("'{key}' cannot be combined with '{other}'; remove one of them")]
+    Conflict {
+        /// One of them.
+        key: &'static str,
+        /// The other.
         other: &'static str,
     },
     /// A key has no effect on what the policy applies to.
@@ -281,6 +292,10 @@ pub struct Definition {
     pub virtual_topic_prefix: Option<VirtualTopicPrefix>,
     /// `last-value-key`, or its default for `last-value-queue`.
     pub last_value_key: Option<Arc<str>>,
+    /// `order-by-header` or `order-by-routing-key`.
+    pub(crate) order_key: Option<OrderKey>,
+    /// `delivery-rate` and `delivery-burst`.
+    pub(crate) delivery_rate: Option<Rate>,
     /// `transient-messages`.
     pub transient_messages: Option<TransientMessages>,
     /// Whether it has `ha-mode`.
@@ -416,8 +431,9 @@ impl Policy {
             }
             let federates = d.read_federation_key(key, value)?;
             let deduplicates = d.dedup.read(key, value, self.apply_to)?;
+            let orders = order_keys::includes(key);
             // RabbitMQ 4.2 does not have these keys, so the policy was not written for its rules.
-            if is_jms || is_of_delivery || key.starts_with("delayed-retry-") {
+            if is_jms || is_of_delivery || orders || key.starts_with("delayed-retry-") {
                 self.skipped_types = SkippedTypes::default();
             }
             // Earlier releases stored any value of these keys; see `check_stream_keys`.
@@ -425,7 +441,7 @@ impl Policy {
                 continue;
             }
             match key {
-                _ if is_jms || is_of_delivery || federates || deduplicates => {}
+                _ if is_jms || is_of_delivery || federates || deduplicates || orders => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
                 "expires" => d.expires_ms = Some(number(key, value, 1, MS_MAX)?),
                 "max-length" => d.length_max = Some(number(key, value, 0, u64::MAX)?),
@@ -480,6 +496,7 @@ impl Policy {
                 return Err(PolicyError::NotForOperators(key.to_owned()));
             }
         }
+        d.read_order_keys(table, self.apply_to)?;
         d.check_jms_keys()
     }
 
@@ -506,6 +523,14 @@ impl Policy {
     /// Whether its pattern and `apply-to` name a queue. It may still skip it.
     pub fn names_queue(&self, def: &QueueDef) -> bool {
         self.apply_to.includes_queue(def) && self.pattern.matches(&def.name)
+    }
+
+    /// The names that its pattern spells out in full.
+    pub(crate) fn exact_names(&self) -> impl Iterator<Item = String> {
+        self.pattern.names().into_iter().filter_map(|names| match names {
+            Names::Exactly(name) => Some(name),
+            Names::StartingWith(_) => None,
+        })
     }
 
     /// A key that the type of this queue does not support.

@@ -131,6 +131,10 @@ impl Dispatcher {
         let Some(state) = queue.federation().filter(|state| !state.links.is_empty()) else {
             return;
         };
+        // A policy may have ordered the queue since its links were attached.
+        if queue.ready.groups().is_some() {
+            return self.cancel_links(id);
+        }
         if queue.ready.is_empty() {
             return;
         }

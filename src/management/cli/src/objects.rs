@@ -139,13 +139,14 @@ pub(super) fn list_path(path: &str, vhost: Option<&str>) -> String {
 
 /// Arguments of queues and settings of policies that are text, whatever they look like. Those of
 /// queues have `x-` before them.
-const TEXTS: [&str; 6] = [
+const TEXTS: [&str; 7] = [
     "alternate-exchange",
     "dead-letter-exchange",
     "dead-letter-queue",
     "dead-letter-routing-key",
     "expiry-queue",
     "last-value-key",
+    "order-by-header",
 ];
 
 /// The setting of policies whose value is a list in JSON.

@@ -102,8 +102,9 @@ impl Consumer {
         self.lease_ms.is_none() && self.own_timeout_ms.is_none()
     }
 
-    /// Browsers and operators' jobs, which look with a filter, also work on a paused queue.
-    pub(super) fn obeys_pause(&self) -> bool {
+    /// Browsers and operators' jobs, which look with a filter, also work on a paused queue. Nor do they
+    /// wait for its rate or its keys.
+    pub(crate) fn obeys_pause(&self) -> bool {
         self.mode != AttachMode::Browse && !(self.look && self.filter.is_some())
     }
 

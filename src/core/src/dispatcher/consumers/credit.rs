@@ -144,20 +144,18 @@ impl ConsumerManager<'_> {
         let (ready, is_federated) = (q.ready.len(), q.federation().is_some());
         // Nothing is there either where all groups wait for an earlier message, as far as they are
         // known.
-        let all_wait = q.ready.groups().is_some_and(|groups| {
-            let unknown = groups.late().or_else(|| q.ready.next_from(groups.looked_upto()));
-            groups.is_empty() && (unknown.is_none() || !groups.has_room())
-        });
+        let all_wait = q.ready.all_groups_wait();
         // Where messages are on their way back, there is something to wait for.
-        let is_empty = (ready == 0 && !q.waits_for_returns() && q.stream().is_none()) || all_wait;
+        let is_empty = ready == 0 && !q.waits_for_returns() && q.stream().is_none();
         let now = self.turn.clock.monotonic;
-        let (mut drains, browsing, is_paused) = (false, q.ready.browsers_of_held(), q.is_paused());
+        let is_withheld = all_wait || q.is_paused() || q.rate_allowance(now) == Some(0);
+        let (mut drains, browsing) = (false, q.ready.browsers_of_held());
         for key in q.receivers() {
             let consumer = &mut self.consumers[key];
             let stands_by =
                 !consumer.look && self.queues.get(queue).is_some_and(|queue| !queue.serves(key));
             let is_empty = (is_empty && browsing.binary_search(&key).is_err())
-                || (is_paused && consumer.obeys_pause());
+                || (is_withheld && consumer.obeys_pause());
             let drained =
                 (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
             let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {
@@ -187,16 +185,39 @@ impl ConsumerManager<'_> {
     pub(crate) fn next_consumer(&mut self, id: QueueId) -> Option<(usize, u32, u64)> {
         loop {
             let queue = self.queues.get_mut(id)?;
-            let key = queue.turns.pop()?;
+            let allowance = queue.rate_allowance(self.turn.clock.monotonic);
+            // The consumers share a burst.
+            let share = allowance.map(|it| it.div_ceil(queue.competing_consumers().max(1) as u32));
+            let is_throttled = share == Some(0);
+            let key = if is_throttled { self.next_despite_rate(id)? } else { queue.turns.pop()? };
+            let queue = self.queues.get(id)?;
             let is_paused = queue.is_paused() && self.consumers[key].obeys_pause();
             let (credit, room) = if is_paused { (0, 0) } else { self.credit_of(key) };
             let consumer = &mut self.consumers[key];
             if credit > 0 && room > 0 {
                 self.queues.get_mut(id)?.turns.push(consumer.priority, key);
-                return Some((key, credit, room));
+                let share = share.filter(|_| consumer.obeys_pause());
+                return Some((key, credit.min(share.unwrap_or(u32::MAX)), room));
             }
             consumer.has_turn = false;
         }
+    }
+
+    /// While a queue waits for its rate, takes out a browser or an operator's job. The other
+    /// consumers keep their places.
+    #[cold]
+    fn next_despite_rate(&mut self, id: QueueId) -> Option<usize> {
+        let queue = self.queues.get_mut(id).filter(|queue| !queue.turns.is_empty())?;
+        let is_exempt = |key: &usize| {
+            let consumer = &self.consumers[*key];
+            !consumer.obeys_pause() && queue.turns.of(consumer.priority).any(|it| it == *key)
+        };
+        let Some(key) = queue.ready.choosing().into_iter().find(is_exempt) else {
+            self.queues.wait_for_rate(id, self.turn.clock.monotonic);
+            return None;
+        };
+        queue.turns.remove(self.consumers[key].priority, key);
+        Some(key)
     }
 
     /// Notes deliveries that wait for their settlement.

@@ -1,6 +1,7 @@
 //! Sticky groups: a group stays with one consumer until that leaves, or a message closes the group.
 //!
-//! A queue gets them when a JMS client creates it, or when it first delivers a JMS group.
+//! A queue gets them when a JMS client creates it, or when it first delivers a message with
+//! `JMSXGroupID`, in any protocol.
 //!
 //! Most queues with sticky groups never see a group. Their consumers are served in order, and start
 //! scanning for their messages only once a group has an owner.
@@ -11,13 +12,13 @@
 
 use std::cell::Cell;
 
-use isthmus_model::{AttachMode, EncodingId, IdMap, Lifetime, QueueId, Sequence, attributes};
+use isthmus_model::{AttachMode, IdMap, Lifetime, QueueId, Sequence, attributes};
 
 use super::consumer::Consumer;
 use super::{ConsumerManager, Consumers};
 use crate::MessageRun;
 use crate::dispatcher::queues::Queue;
-use crate::groups::membership;
+use crate::groups::{has_jms_group, membership};
 
 /// Groups of a queue that have an owner of their own, at the most.
 const GROUPS_MAX: usize = 8192;
@@ -25,9 +26,6 @@ const GROUPS_MAX: usize = 8192;
 /// Further groups are told apart by so many numbers. Those that share one share a consumer, which breaks
 /// no order; they cannot be closed.
 const SHARES: u32 = 4096;
-
-const JMS_ENCODINGS: [EncodingId; 3] =
-    [EncodingId::OPENWIRE, EncodingId::STOMP, EncodingId::AMQP_1_0];
 
 /// Which consumer has which groups, by the consumer's number.
 #[derive(Debug, Default)]
@@ -155,14 +153,8 @@ impl ConsumerManager<'_> {
         let encodings = self.turn.options.encodings;
         let Some(encoding) = encodings.get(run.batch.encoding) else { return };
         let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
-        // AMQP 1.0's `group-id` has no effect in RabbitMQ.
-        let has_jms_group = |head| {
-            membership(encoding, head).is_some()
-                && (run.batch.encoding == EncodingId::STOMP || encoding.is_jms(head))
-        };
-        if JMS_ENCODINGS.contains(&run.batch.encoding)
-            && self.queues.get(id).is_some_and(Queue::may_become_sticky)
-            && records.iter().map(|record| run.batch.head(record)).any(has_jms_group)
+        if self.queues.get(id).is_some_and(Queue::may_become_sticky)
+            && records.iter().any(|record| has_jms_group(encoding, run.batch.head(record)))
         {
             self.queues.make_sticky(self.turn, id);
         }

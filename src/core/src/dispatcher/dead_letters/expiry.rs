@@ -26,7 +26,8 @@ impl DeadLetters<'_> {
                 return true;
             };
             let Some(range) = queue.ready.peek_up_to(priority) else { return true };
-            if is_held && range.returned() {
+            // With strict groups, new messages lie among the returned ones too.
+            if is_held && range.returned() && queue.ready.groups().is_none() {
                 let Some(lower) = range.priority.checked_sub(1) else { return true };
                 priority = lower;
                 continue;

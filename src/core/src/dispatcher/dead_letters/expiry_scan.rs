@@ -88,7 +88,7 @@ impl DeadLetters<'_> {
         // FIFO queues keep their order, and an MQTT session its unfinished deliveries.
         if period_ms == 0
             || queue.ready.len() < 2
-            || queue.ready.groups().is_some()
+            || queue.ready.is_fifo()
             || self.clients.is_held(id)
         {
             return;

@@ -140,7 +140,7 @@ impl DeadLetters<'_> {
         queue.attributes()?.get(attributes::DEAD_LETTER_QUEUE)?;
         let has_failed = u32::from(reason == DeathReason::DeliveryLimit);
         // In strict queues its time begins anew.
-        let is_strict = queue.ready.groups().is_some();
+        let is_strict = queue.ready.is_fifo();
         let since = if is_strict { self.turn.clock.log } else { run.enqueued_at };
         Some((since, run.delivery_count.saturating_add(has_failed)))
     }

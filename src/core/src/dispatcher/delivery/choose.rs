@@ -59,9 +59,9 @@ impl Deliverer<'_> {
                 break if self.turn.is_budget_spent() { Served::Enough } else { Served::Fully };
             }
             let Some(queue) = self.queues.get(id) else { return Served::Fully };
-            let is_strict = queue.ready.groups().is_some();
+            let (is_strict, is_fifo) = (queue.ready.groups().is_some(), queue.ready.is_fifo());
             let all_wait = match queue.ready.groups() {
-                Some(groups) => groups.is_empty() && !queue.ready.is_chosen_from(),
+                Some(_) => queue.ready.all_groups_wait() && !queue.ready.is_chosen_from(),
                 None => queue.waits_for_returns(),
             };
             if all_wait {
@@ -83,7 +83,10 @@ impl Deliverer<'_> {
                 break Served::Fully;
             };
             let chooses = self.queues.get(id).is_some_and(|queue| queue.ready.is_choosing(key));
-            let by_groups = is_strict && self.consumers[key].mode != AttachMode::Browse;
+            let by_groups = match is_fifo {
+                true => self.consumers[key].mode != AttachMode::Browse,
+                false => is_strict && self.consumers[key].obeys_pause(),
+            };
             let turn = if by_groups {
                 self.deliver_groups(ledger, id, key, credit, room)
             } else if chooses {
@@ -106,7 +109,8 @@ impl Deliverer<'_> {
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.turns.take_back(consumer.priority);
             }
-            consumer.has_seen_all = turn == ConsumerTurn::HasSeenAll;
+            // Only those that choose are reset when a policy ends the order.
+            consumer.has_seen_all = turn == ConsumerTurn::HasSeenAll && (chooses || is_fifo);
             // With strict groups it keeps its turn: what is available changes with every settlement.
             consumer.has_turn = by_groups || turn == ConsumerTurn::WaitsForPage;
             if consumer.has_turn {

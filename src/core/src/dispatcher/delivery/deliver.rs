@@ -206,6 +206,9 @@ impl Deliverer<'_> {
                 || checkouts.is_some_and(|checkouts| run.first < checkouts.interrupted_below);
         }
         redelivered |= run.annotations.as_ref().is_some_and(|added| added.is_possible_duplicate());
+        if let Some(queue) = self.queues.get_mut(id).filter(|_| consumer.obeys_pause()) {
+            queue.spend_rate(run.len, now);
+        }
         if consumer.mode != AttachMode::Browse {
             let len = u64::from(run.len);
             self.stats.counters.redelivered += if redelivered { len } else { 0 };

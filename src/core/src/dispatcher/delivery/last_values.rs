@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use isthmus_model::{Batch, DiscardReason, Encodings, QueueId, Record, Sequence, Value};
+use isthmus_model::{Batch, DiscardReason, Encodings, QueueId, Record, Sequence};
 
 use super::Deliverer;
 use crate::dedup::DedupKey;
 use crate::dispatcher::queues::Exit;
-use crate::dispatcher::routing::headers_of;
-use crate::topology::write_value;
+use crate::groups::header_value;
 use crate::{Ledger, MessageRun};
 
 /// Messages whose keys are read between two checks of the turn's budget.
@@ -19,39 +18,15 @@ const SLICE: u64 = 256;
 /// or consumers would wait for as long as those go on.
 const NEW_IN_A_STEP: u64 = 8;
 
-fn key_of(value: &Value) -> Option<DedupKey> {
-    match (value, value.as_str()) {
-        (Value::Null, _) => None,
-        (_, Some(text)) => Some(DedupKey::of_bytes(text.as_bytes())),
-        (_, None) => {
-            let mut bytes = Vec::new();
-            write_value(value, &mut bytes);
-            Some(DedupKey::of_bytes(&bytes))
-        }
-    }
-}
-
-/// The property that a JMS header is stored as.
-fn property_of(header: &str) -> Option<&'static str> {
-    match header {
-        "JMSXGroupID" | "_AMQ_GROUP_ID" => Some("group_id"),
-        "JMSCorrelationID" => Some("correlation_id"),
-        "JMSType" => Some("type"),
-        _ => None,
-    }
-}
-
 fn read_key(
     encodings: Encodings,
     batch: &Batch,
     record: &Record,
     header: &str,
 ) -> Option<DedupKey> {
-    headers_of(encodings, batch, record).get(header).and_then(key_of).or_else(|| {
-        let text =
-            encodings.get(batch.encoding)?.property(batch.head(record), property_of(header)?)?;
-        Some(DedupKey::of_bytes(text.as_bytes()))
-    })
+    let value = header_value(encodings, batch, record, header)?;
+    let by_text = value.as_str().map(|text| DedupKey::of_bytes(text.as_bytes()));
+    Some(by_text.unwrap_or_else(|| DedupKey::of_value(&value)))
 }
 
 impl Deliverer<'_> {

@@ -8,6 +8,7 @@ mod annotate;
 mod choose;
 mod deliver;
 mod fair;
+mod keyed;
 mod last_values;
 mod poison;
 mod purge;

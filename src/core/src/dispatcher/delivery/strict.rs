@@ -7,11 +7,14 @@ use super::Deliverer;
 use super::choose::ConsumerTurn;
 use super::deliver::{Found, Search, outbox_cost};
 use crate::dispatcher::stats::count_delivery;
-use crate::groups::group_of;
+use crate::groups::{OrderKey, group_of};
 use crate::{Ledger, MessageRun, Part};
 
 /// Messages whose groups are read in one go.
 const LOOKED_AT_ONCE: u64 = 100;
+
+/// Keys that are read in the time of one step of the budget.
+const KEYS_IN_A_STEP: u64 = 4;
 
 /// Messages of a group that a consumer gets in one turn of it.
 const GIVEN_AT_ONCE: u32 = 1000;
@@ -31,58 +34,89 @@ pub(super) enum Taking {
     Later,
 }
 
+/// What came of looking at the groups of further messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Looked {
+    More,
+    /// There are no more, or there is no room for them.
+    All,
+    /// A page must be read first, or the turn has done enough. The queue is served again.
+    Later,
+}
+
 impl Deliverer<'_> {
-    /// Looks at the groups of messages that came in, as far as there is room. Returns whether that is all:
-    /// if not, a page must be read first, or the turn has done enough, and the queue is served again.
+    /// Looks at the groups of all messages that came into a FIFO queue, as far as there is room.
+    /// Returns whether that is done; if not, the queue is served again.
     pub(super) fn look_at_groups(&mut self, ledger: &Ledger, id: QueueId) -> bool {
-        loop {
-            let Some(queue) = self.queues.get(id) else { return true };
-            let Some(groups) = queue.ready.groups().filter(|groups| groups.has_room()) else {
-                return true;
-            };
-            let upto = groups.looked_upto();
-            let ready = queue.ready.next_from(upto).map(|(first, len)| (first, len, true));
-            let hidden = queue.leased().and_then(|leased| leased.hidden.next_from(upto));
-            let hidden = hidden.map(|run| (run.first, run.len, false));
-            let returning = queue.leased().and_then(|leased| leased.returning.next_from(upto));
-            let returning = returning.map(|(first, len)| (first, len, false));
-            let checkouts = queue.checkouts.as_ref();
-            let delivered = checkouts.and_then(|checkouts| checkouts.next_from(upto));
-            let delivered = delivered.map(|(first, len)| (first, len, false));
-            let late = groups.late().map(|(first, len)| (first, len, true));
-            let next = [ready, hidden, returning, delivered].into_iter().flatten().min();
-            let Some((first, len, is_ready)) = late.or(next) else { return true };
-            if self.turn.is_budget_spent() {
-                self.queues.postpone_queue(id);
-                return false;
+        while self.queues.get(id).is_some_and(|queue| queue.ready.is_fifo()) {
+            match self.look_further(ledger, id) {
+                Looked::More => {}
+                looked => return looked == Looked::All,
             }
-            let Some(part) = queue.find(ledger, first, len.min(LOOKED_AT_ONCE)) else {
-                panic!("queue {id}: message {first} is there and nowhere");
-            };
-            let Some(numbers) = self.groups_of(id, part) else { return false };
-            self.turn.budget.add_steps(numbers.len() as u64);
-            let queue = self.queues.get_mut(id);
-            let Some(groups) = queue.and_then(|queue| queue.ready.groups_mut()) else {
-                return true;
-            };
+        }
+        true
+    }
+
+    /// Looks at the groups of the next few messages.
+    pub(super) fn look_further(&mut self, ledger: &Ledger, id: QueueId) -> Looked {
+        let Some(queue) = self.queues.get(id) else { return Looked::All };
+        let Some(groups) = queue.ready.groups().filter(|groups| groups.has_room()) else {
+            return Looked::All;
+        };
+        let (upto, key) = (groups.looked_upto(), groups.key().cloned());
+        // What was being requeued before the queue got its order is in none of the lists below.
+        if key.is_some() && upto == 0 && queue.rare().is_some_and(|rare| rare.returning > 0) {
+            return Looked::Later;
+        }
+        let ready = queue.ready.next_from(upto).map(|(first, len)| (first, len, true));
+        let hidden = queue.leased().and_then(|leased| leased.hidden.next_from(upto));
+        let hidden = hidden.map(|run| (run.first, run.len, false));
+        let returning = queue.leased().and_then(|leased| leased.returning.next_from(upto));
+        let returning = returning.map(|(first, len)| (first, len, false));
+        let delivered = queue.checkouts.as_ref().and_then(|checkouts| checkouts.next_from(upto));
+        let delivered = delivered.map(|(first, len)| (first, len, false));
+        let late = groups.late().map(|(first, len)| (first, len, true));
+        let next = [ready, hidden, returning, delivered].into_iter().flatten().min();
+        let Some((first, len, is_ready)) = late.or(next) else { return Looked::All };
+        if self.turn.is_budget_spent() {
+            self.queues.postpone_queue(id);
+            return Looked::Later;
+        }
+        let Some(part) = queue.find(ledger, first, len.min(LOOKED_AT_ONCE)) else {
+            panic!("queue {id}: message {first} is there and nowhere");
+        };
+        let is_paged = matches!(part, Part::Paged(_));
+        let numbers = self.groups_of(id, part, key.as_ref());
+        if is_paged && key.is_some() {
+            self.queues.read_ahead_from(ledger, id, first);
+        }
+        let Some(numbers) = numbers else { return Looked::Later };
+        let in_a_step = if key.is_some() { KEYS_IN_A_STEP } else { 1 };
+        self.turn.budget.add_steps((numbers.len() as u64).div_ceil(in_a_step));
+        if let Some(groups) = self.queues.get_mut(id).and_then(|queue| queue.ready.groups_mut()) {
             for (sequence, number) in (first..).zip(numbers) {
                 groups.add(sequence, number, is_ready);
             }
         }
+        Looked::More
     }
 
-    /// The groups of messages; `None` if their page must be read first.
-    fn groups_of(&mut self, id: QueueId, part: Part) -> Option<Vec<u32>> {
-        if let Part::Paged(paged) = &part
+    /// The groups of messages, or their keys; `None` if their page must be read first.
+    fn groups_of(&mut self, id: QueueId, part: Part, key: Option<&OrderKey>) -> Option<Vec<u64>> {
+        if let (Part::Paged(paged), None) = (&part, key)
             && let Some(groups) = &paged.page.groups
         {
             let positions = paged.position..paged.position + paged.len;
-            return Some(positions.map(|position| groups.get(position)).collect());
+            return Some(positions.map(|position| groups.get(position).into()).collect());
         }
         let run = self.queues.fetch(id, part)?;
         let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
         let encodings = self.turn.options.encodings;
-        Some(records.iter().map(|record| group_of(encodings, &run.batch, record)).collect())
+        let number = |record| match key {
+            Some(key) => key.number(encodings, &run, record),
+            None => group_of(encodings, &run.batch, record).into(),
+        };
+        Some(records.iter().map(number).collect())
     }
 
     /// Delivers to one consumer what is available.
@@ -127,6 +161,9 @@ impl Deliverer<'_> {
         if !self.dead_letters().expire_front(ledger, id) || !self.look_at_groups(ledger, id) {
             return Search::Later;
         }
+        if !self.queues.get(id).is_some_and(|queue| queue.ready.is_fifo()) {
+            return self.search_keys(ledger, id, max, room, consumer);
+        }
         let (mut found, mut left, mut place) = (Vec::new(), u64::from(max), 0);
         let mut is_later = false;
         let below = self.queues.get(id).map_or(0, |queue| queue.redelivered_below(ledger));
@@ -168,6 +205,11 @@ impl Deliverer<'_> {
             }
         }
         self.turn.budget.add_steps(found.len() as u64);
+        self.end_search(found, is_later)
+    }
+
+    /// Counts what a search has found as delivered.
+    pub(super) fn end_search(&mut self, found: Vec<Found>, is_later: bool) -> Search {
         self.stats.counters.delivered +=
             found.iter().map(|one| u64::from(one.run.len)).sum::<u64>();
         self.stats.counters.delivered_bytes +=
@@ -238,9 +280,6 @@ impl Deliverer<'_> {
         if let Some(queue) = self.queues.get_mut(id) {
             queue.ready.take_at(first, len);
             queue.ready_bytes -= bytes;
-            if let Some(groups) = queue.ready.groups_mut().filter(|_| !expired) {
-                groups.deliver(first, len);
-            }
         }
         if expired {
             self.dead_letters().discard(id, &run, DeathReason::Expired);

@@ -56,8 +56,8 @@ impl Ingress<'_> {
         }
         let (id, _) = self.catalog.usable_queue(self.sessions, session, &queue)?;
         let id = self.catalog.recipient(self.queues, id);
-        // With strict groups all messages have the queue's delay. The sender's may be out of date.
-        let strict = self.queues.get(id).filter(|queue| queue.ready.groups().is_some());
+        // In a FIFO queue all messages have the queue's delay. The sender's may be out of date.
+        let strict = self.queues.get(id).filter(|queue| queue.ready.is_fifo());
         if let Some(delay_ms) = strict.and_then(|queue| queue.delay_ms()) {
             each.iter_mut().for_each(|options| options.delay_ms = delay_ms);
         }

@@ -123,7 +123,7 @@ impl LeaseManager<'_> {
         self.turn.budget.add_steps(1);
         let queue = self.queues.get(id).filter(|_| !is_lost(change.epoch, self.turn.term));
         let Some(queue) = queue else { return LeaseAnswer::Gone };
-        let is_strict = queue.ready.groups().is_some();
+        let is_strict = queue.ready.is_fifo();
         // As in Amazon SQS, a message has one timeout, whoever has taken it since.
         let is_for_all = !is_strict && matches!(change.to, LeaseEnd::VisibleAfter(_));
         let may_change = |lease: &Lease| {

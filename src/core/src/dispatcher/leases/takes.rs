@@ -197,6 +197,10 @@ impl LeaseManager<'_> {
             match self.search(ledger, id, &waiting) {
                 Ok(Search::Found(found)) => {
                     self.end_take(id, number);
+                    if let Some(queue) = self.queues.get_mut(id) {
+                        let count = found.iter().map(|one| one.run.len).sum();
+                        queue.spend_rate(count, self.turn.clock.monotonic);
+                    }
                     let epoch = self.turn.begin_even_epoch();
                     self.answer_take(ledger, &waiting, found, epoch);
                 }
@@ -318,13 +322,21 @@ impl LeaseManager<'_> {
         let Some(queue) = self.queues.get(id).filter(|queue| !queue.is_paused()) else {
             return Ok(Search::Nothing);
         };
+        let now = self.turn.clock.monotonic;
+        let max = waiting.max.min(queue.rate_allowance(now).unwrap_or(u32::MAX));
+        if max == 0 {
+            if !queue.ready.is_empty() {
+                self.queues.wait_for_rate(id, now);
+            }
+            return Ok(Search::Nothing);
+        }
         let taken = queue.leased().map_or(0, |leased| leased.hidden.taken());
         let is_full = taken >= TAKEN_MAX;
         if queue.ready.groups().is_some() {
             // As many as may be taken are looked at.
             return Ok(match is_full {
                 true => Search::Nothing,
-                false => self.deliverer().search_groups(ledger, id, waiting.max, BYTES_MAX, None),
+                false => self.deliverer().search_groups(ledger, id, max, BYTES_MAX, None),
             });
         }
         if is_full {
@@ -332,7 +344,7 @@ impl LeaseManager<'_> {
             let text = format!("{TAKEN_MAX} messages of queue '{name}' are taken and not deleted");
             return Err(CommandError::Limit(text));
         }
-        let mut left = u64::from(waiting.max).min(TAKEN_MAX - taken);
+        let mut left = u64::from(max).min(TAKEN_MAX - taken);
         let mut room = BYTES_MAX;
         let mut found = self.deliverer().search_fairly(ledger, id, &mut left, &mut room);
         let is_later = loop {

@@ -107,7 +107,7 @@ impl Queue {
         if set.is_empty() && self.attributes().is_none() {
             return;
         }
-        self.ready.set_groups(Groups::of(set) == Groups::Strict);
+        self.set_fifo(set);
         if set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some() {
             self.transient_by_type = Some(TransientMessages::Store);
         }
@@ -150,7 +150,7 @@ impl Queues {
             let attributes = Arc::clone(&set);
             turn.proposals.add(Fact::QueueAttributes { id, attributes }, bytes);
             let by_ms = delay_ms(queue) - before_ms;
-            if by_ms != 0 && queue.ready.groups().is_some() {
+            if by_ms != 0 && queue.ready.is_fifo() {
                 // After the commit, which includes the messages that are still in flight.
                 let change = DelayChange { queue: id, below: queue.next, by_ms };
                 turn.proposals.after_next(Effect::ShiftDelays { change });

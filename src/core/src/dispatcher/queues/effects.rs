@@ -18,6 +18,8 @@ pub(crate) enum QueueEffect {
     Requeue { queue: QueueId, first: Sequence, len: u64, how: Requeue },
     /// Durable messages of the entry are in their queue, and not visible yet.
     Hide { queue: QueueId, run: LeasedRun },
+    /// The entry removes these messages, so the next ones with their keys may be delivered.
+    ReleaseKeys { queue: QueueId, first: Sequence, len: u64 },
     /// The log knows the answers to messages with these keys.
     Answered { queue: QueueId, keys: Vec<DedupKey> },
     /// The log has forgotten all earlier answers.
@@ -57,6 +59,12 @@ impl Queues {
             QueueEffect::Hide { queue, run } => {
                 if let Some(q) = self.table.get_mut(&queue) {
                     q.hide_committed(ledger, run);
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::ReleaseKeys { queue, first, len } => {
+                if let Some(groups) = self.get_mut(queue).and_then(|q| q.ready.groups_mut()) {
+                    groups.gone(first, len);
                     self.mark_dirty(queue);
                 }
             }

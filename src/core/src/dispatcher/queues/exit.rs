@@ -52,9 +52,7 @@ impl Queues {
         stats.count_exit(queue, exit, len);
         #[cfg(test)]
         stats.removals.push(removal);
-        if let Some(groups) = queue.ready.groups_mut() {
-            groups.gone(first, len);
-        }
+        queue.release_groups(turn, first, len);
         queue.release_keys(first, len);
         if is_logged {
             return;

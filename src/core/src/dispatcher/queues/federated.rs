@@ -76,8 +76,12 @@ impl Queue {
 
     /// Why its messages must not be spread over several brokers, if they must not.
     pub(crate) fn why_not_federated(&self) -> Option<&'static str> {
-        if self.ready.groups().is_some() {
+        if self.ready.is_fifo() {
             Some("FIFO queues cannot be federated: their order holds only within one cluster")
+        } else if self.ready.groups().is_some() {
+            Some(
+                "a queue that is ordered by key cannot be federated: each cluster has its own order",
+            )
         } else if self.options().single_active_consumer {
             Some(
                 "a queue with a single active consumer cannot be federated: each cluster would have one",

@@ -1,64 +1,127 @@
 //! Schedules ordered message groups for delivery.
 //!
 //! A message is available if no earlier one of its group is leased, delayed or delivered to a
-//! consumer. Groups with an available message wait in a FIFO queue. After a group is served, it
-//! rejoins at the back once it is available again.
+//! consumer.
+//!
+//! In a FIFO queue, groups with an available message wait in a line, and a receiver gets several
+//! messages of one group. After a group is served, it rejoins at the back once it is available again.
+//!
+//! In a queue that is ordered by key, only the first message of each group is available, and the oldest
+//! of these goes first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 use isthmus_model::{IdMap, Sequence};
 
+use super::cursors::Unseen;
+use super::members::Members;
 use super::ranges::Ranges;
+use crate::groups::OrderKey;
 
-/// Messages whose groups are known, at the most: those at the front of the queue. With a few tens of
-/// bytes each, they take some megabytes. Later ones wait until some of them are gone; Amazon SQS looks no
-/// further, either.
-pub(super) const LOOKED_AT_MAX: usize = 120_000;
+/// Messages of a FIFO queue whose groups are known, at the most: those at its front. Later ones wait
+/// until some of them are gone; Amazon SQS looks no further, either.
+const FIFO_MESSAGES_MAX: usize = 120_000;
+
+/// The same for a queue that is ordered by key, where they take about 20 bytes each, and a key 100.
+const KEYED_MESSAGES_MAX: usize = 10_000_000;
+const KEYS_MAX: usize = 1_000_000;
+
+/// Room for this many groups, or messages of a group, is not worth giving back.
+const CAPACITY_KEPT: usize = 1024;
 
 /// The number that stands for no group. Such messages do not wait for each other.
-const NO_GROUP: u32 = 0;
+const NO_GROUP: u64 = 0;
+
+/// How a queue forms and serves its groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Order {
+    #[default]
+    Fifo,
+    ByKey(OrderKey),
+}
 
 /// The groups of a queue, as far as its messages were looked at.
 #[derive(Debug, Default)]
 pub(crate) struct GroupLine {
-    /// The group of each message that is in the queue.
-    of: BTreeMap<Sequence, u32>,
-    groups: IdMap<u32, Group>,
-    /// Groups with an available message, in the order of their turns.
-    line: BTreeMap<u64, u32>,
+    order: Order,
+    members: Members,
+    groups: IdMap<u64, Group>,
+    /// In a FIFO queue: the groups with an available message, in the order of their turns.
+    line: BTreeMap<u64, u64>,
     next_place: u64,
+    /// In a queue that is ordered by key: the available messages.
+    heads: Heads,
     /// Messages from here on were not looked at.
     looked_upto: Sequence,
     /// Messages below that came in later.
     late: Ranges,
     /// Messages that were delivered in this term and came back.
-    delivered: Ranges,
+    pub(super) delivered: Ranges,
 }
 
 #[derive(Debug, Default)]
 struct Group {
-    ready: BTreeSet<Sequence>,
-    away: BTreeSet<Sequence>,
+    /// In the order of delivery. If they do not wait for each other, only those that are ready.
+    messages: VecDeque<Sequence>,
     /// Its place in the line, if it stands there.
     place: Option<u64>,
 }
 
-impl Group {
-    /// Messages from here on wait for an earlier one.
-    fn end(&self, number: u32) -> Sequence {
-        #[cfg(debug_assertions)]
-        if crate::planted::opens_groups_twice() {
-            return Sequence::MAX;
-        }
-        let away = self.away.first().filter(|_| number != NO_GROUP);
-        away.copied().unwrap_or(Sequence::MAX)
+#[derive(Debug, Default)]
+struct Heads {
+    sequences: Ranges,
+    len: u64,
+    /// What each selective consumer has not examined yet, by its key.
+    cursors: BTreeMap<usize, Unseen>,
+}
+
+impl Heads {
+    fn add(&mut self, sequence: Sequence) {
+        self.sequences.add(sequence, 1);
+        self.len += 1;
+        self.cursors.values_mut().for_each(|cursor| cursor.returned(sequence, 1));
+    }
+
+    fn cut(&mut self, first: Sequence, len: u64) {
+        self.len -= self.sequences.cut(first, len);
     }
 }
 
+/// Whether the messages of a FIFO queue's group do not wait for each other.
+fn is_unordered(number: u64) -> bool {
+    #[cfg(debug_assertions)]
+    if crate::planted::opens_groups_twice() {
+        return true;
+    }
+    number == NO_GROUP
+}
+
 impl GroupLine {
+    pub(super) fn new(order: Order, delivered: Ranges) -> GroupLine {
+        GroupLine { order, delivered, ..GroupLine::default() }
+    }
+
+    pub(super) fn order(&self) -> &Order {
+        &self.order
+    }
+
+    /// `None` in a FIFO queue.
+    pub(crate) fn key(&self) -> Option<&OrderKey> {
+        match &self.order {
+            Order::Fifo => None,
+            Order::ByKey(key) => Some(key),
+        }
+    }
+
     /// Whether another message may be looked at.
     pub(crate) fn has_room(&self) -> bool {
-        self.of.len() < LOOKED_AT_MAX
+        match self.order {
+            Order::Fifo => self.members.len() < FIFO_MESSAGES_MAX,
+            Order::ByKey(_) => {
+                self.members.len() < KEYED_MESSAGES_MAX && self.groups.len() < KEYS_MAX
+            }
+        }
     }
 
     /// Messages from here on were not looked at.
@@ -72,39 +135,92 @@ impl GroupLine {
     }
 
     /// A message was looked at, and is ready or away.
-    pub(crate) fn add(&mut self, sequence: Sequence, number: u32, is_ready: bool) {
-        self.late.cut(sequence, 1);
+    pub(crate) fn add(&mut self, sequence: Sequence, number: u64, is_ready: bool) {
+        if sequence < self.looked_upto {
+            self.late.cut(sequence, 1);
+        }
         self.looked_upto = self.looked_upto.max(sequence + 1);
-        self.of.insert(sequence, number);
-        let group = self.groups.entry(number).or_default();
-        let messages = if is_ready { &mut group.ready } else { &mut group.away };
-        messages.insert(sequence);
-        self.settle(number);
+        self.members.insert(sequence, number, is_ready);
+        if self.key().is_none() {
+            if is_ready || !is_unordered(number) {
+                self.join(sequence, number);
+            }
+            return self.settle(number);
+        }
+        // A late message goes to the back too, because a later one of its key may be in flight.
+        let is_head = number == NO_GROUP || {
+            let messages = &mut self.groups.entry(number).or_default().messages;
+            messages.push_back(sequence);
+            messages.len() == 1
+        };
+        if is_head && is_ready {
+            self.heads.add(sequence);
+        }
+    }
+
+    fn join(&mut self, sequence: Sequence, number: u64) {
+        let messages = &mut self.groups.entry(number).or_default().messages;
+        messages.insert(messages.partition_point(|other| *other < sequence), sequence);
+    }
+
+    /// Takes a message out of its group. If it was the first, returns the one that is first now.
+    fn leave(&mut self, sequence: Sequence, number: u64) -> Option<Sequence> {
+        let Entry::Occupied(mut group) = self.groups.entry(number) else { return None };
+        let Group { messages, place } = group.get_mut();
+        let at = match messages.front() == Some(&sequence) {
+            true => Some(0),
+            false => messages.binary_search(&sequence).ok(),
+        };
+        // Late messages of a key are out of order.
+        let is_sorted = self.order == Order::Fifo;
+        let search = || messages.iter().position(|other| *other == sequence);
+        let at = if is_sorted { at } else { at.or_else(search) }?;
+        messages.remove(at);
+        if messages.capacity() > CAPACITY_KEPT.max(4 * messages.len()) {
+            messages.shrink_to_fit();
+        }
+        let next = messages.front().copied();
+        if next.is_none() {
+            if let Some(place) = place {
+                self.line.remove(place);
+            }
+            group.remove();
+        }
+        next.filter(|_| at == 0)
     }
 
     /// Messages are ready, for the first time or again.
     pub(super) fn came(&mut self, first: Sequence, len: u64) {
         for sequence in first..(first + len).min(self.looked_upto) {
-            let Some(number) = self.of.get(&sequence).copied() else {
+            let mut known = None;
+            self.members.mark(sequence, 1, true, |_, number| known = Some(number));
+            let Some(number) = known else {
                 self.late.add(sequence, 1);
                 continue;
             };
-            if let Some(group) = self.groups.get_mut(&number) {
-                group.away.remove(&sequence);
-                group.ready.insert(sequence);
+            if self.key().is_none() {
+                if is_unordered(number) {
+                    self.join(sequence, number);
+                }
+                self.settle(number);
+            } else if self.groups.get(&number).is_none_or(|it| it.messages[0] == sequence) {
+                self.heads.add(sequence);
             }
-            self.settle(number);
         }
     }
 
     /// Messages are not ready any more.
     pub(crate) fn left(&mut self, first: Sequence, len: u64) {
         self.late.cut(first, len);
-        let known: Vec<(Sequence, u32)> = self.known(first, len);
+        if self.key().is_some() {
+            self.members.mark(first, len, false, |_, _| {});
+            return self.heads.cut(first, len);
+        }
+        let mut known = Vec::new();
+        self.members.mark(first, len, false, |sequence, number| known.push((sequence, number)));
         for (sequence, number) in known {
-            if let Some(group) = self.groups.get_mut(&number) {
-                group.ready.remove(&sequence);
-                group.away.insert(sequence);
+            if is_unordered(number) {
+                self.leave(sequence, number);
             }
             self.settle(number);
         }
@@ -114,25 +230,24 @@ impl GroupLine {
     pub(crate) fn gone(&mut self, first: Sequence, len: u64) {
         self.late.cut(first, len);
         self.delivered.cut(first, len);
-        for (sequence, number) in self.known(first, len) {
-            self.of.remove(&sequence);
-            if let Some(group) = self.groups.get_mut(&number) {
-                group.ready.remove(&sequence);
-                group.away.remove(&sequence);
+        self.heads.cut(first, len);
+        for (sequence, number) in self.members.remove(first, len) {
+            let next = self.leave(sequence, number);
+            if self.key().is_none() {
+                self.settle(number);
+            } else if let Some(next) = next.filter(|next| self.members.is_ready(*next)) {
+                self.heads.add(next);
             }
-            self.settle(number);
+        }
+        if self.groups.capacity() > 8 * CAPACITY_KEPT.max(self.groups.len()) {
+            self.groups.shrink_to(2 * self.groups.len());
         }
     }
 
-    fn known(&self, first: Sequence, len: u64) -> Vec<(Sequence, u32)> {
-        let end = first.saturating_add(len);
-        self.of.range(first..end).map(|(sequence, number)| (*sequence, *number)).collect()
-    }
-
-    /// Lets a group join the line or leave it.
-    fn settle(&mut self, number: u32) {
+    /// Lets a group of a FIFO queue join the line or leave it.
+    fn settle(&mut self, number: u64) {
         let Some(group) = self.groups.get_mut(&number) else { return };
-        let is_available = group.ready.first().is_some_and(|first| *first < group.end(number));
+        let is_available = self.members.is_ready(group.messages[0]);
         match group.place {
             None if is_available => {
                 group.place = Some(self.next_place);
@@ -145,23 +260,49 @@ impl GroupLine {
             }
             _ => {}
         }
-        if group.ready.is_empty() && group.away.is_empty() {
-            self.groups.remove(&number);
-        }
     }
 
     /// Whether no message is available.
     pub(crate) fn is_empty(&self) -> bool {
-        self.line.is_empty()
+        self.line.is_empty() && self.heads.len == 0
+    }
+
+    /// How many messages are available in a queue that is ordered by key.
+    pub(crate) fn available_by_key(&self) -> u64 {
+        self.heads.len
+    }
+
+    /// How many ready messages are known to wait for an earlier one with their key.
+    pub(crate) fn blocked_by_key(&self) -> u64 {
+        self.key().map_or(0, |_| self.members.ready() - self.heads.len)
+    }
+
+    /// The oldest available messages of a queue that is ordered by key, as far as they are
+    /// consecutive. For a `selective` consumer, without those that it has skipped.
+    pub(crate) fn oldest_available(&mut self, selective: Option<usize>) -> Option<(Sequence, u64)> {
+        let Heads { sequences, cursors, .. } = &mut self.heads;
+        match selective {
+            Some(consumer) => cursors.entry(consumer).or_default().next_returned(sequences),
+            None => sequences.first(),
+        }
+    }
+
+    /// A selective consumer does not want the oldest message that is available to it.
+    pub(crate) fn skip(&mut self, consumer: usize, sequence: Sequence) {
+        self.heads.cursors.entry(consumer).or_default().saw_returned(sequence, 1);
+    }
+
+    pub(super) fn forget_consumer(&mut self, consumer: usize) {
+        self.heads.cursors.remove(&consumer);
     }
 
     /// The first group in the line from `place` on: its place, and its number.
-    pub(crate) fn next_from(&self, place: u64) -> Option<(u64, u32)> {
+    pub(crate) fn next_from(&self, place: u64) -> Option<(u64, u64)> {
         self.line.range(place..).next().map(|(place, number)| (*place, *number))
     }
 
     /// A group without order goes to the end of the line; others do by themselves.
-    pub(crate) fn had_its_turn(&mut self, number: u32) {
+    pub(crate) fn had_its_turn(&mut self, number: u64) {
         let Some(group) = self.groups.get_mut(&number) else { return };
         if let Some(place) = group.place.take() {
             self.line.remove(&place);
@@ -169,14 +310,14 @@ impl GroupLine {
         }
     }
 
-    /// The available messages of a group, `max` at the most: neighbours together, with whether they were
-    /// delivered before.
-    pub(crate) fn available(&self, number: u32, max: usize) -> Vec<(Sequence, u64, bool)> {
+    /// The available messages of a FIFO queue's group, `max` at the most: neighbours together, with
+    /// whether they were delivered before.
+    pub(crate) fn available(&self, number: u64, max: usize) -> Vec<(Sequence, u64, bool)> {
         let Some(group) = self.groups.get(&number) else { return Vec::new() };
-        let end = group.end(number);
+        let ready = group.messages.iter().take_while(|it| self.members.is_ready(**it));
         let mut runs: Vec<(Sequence, u64, bool)> = Vec::new();
-        for sequence in group.ready.range(..end).take(max).copied() {
-            let again = self.was_delivered(sequence);
+        for sequence in ready.take(max).copied() {
+            let again = self.delivered.contains(sequence);
             match runs.last_mut() {
                 Some((first, len, same)) if *first + *len == sequence && *same == again => {
                     *len += 1;
@@ -187,10 +328,6 @@ impl GroupLine {
         runs
     }
 
-    fn was_delivered(&self, sequence: Sequence) -> bool {
-        self.delivered.next_from(sequence).is_some_and(|(first, _)| first == sequence)
-    }
-
     /// Whether a message was delivered in this term, and for how many from it on the answer is the same.
     pub(crate) fn delivered_from(&self, sequence: Sequence) -> (bool, u64) {
         match self.delivered.next_from(sequence) {
@@ -198,11 +335,6 @@ impl GroupLine {
             Some((first, _)) => (false, first - sequence),
             None => (false, u64::MAX),
         }
-    }
-
-    /// Messages are delivered.
-    pub(crate) fn deliver(&mut self, first: Sequence, len: u64) {
-        self.delivered.add(first, len);
     }
 }
 
@@ -213,7 +345,7 @@ mod tests {
     use super::*;
 
     /// Sequences that the groups in line would give, each with its group.
-    fn order(line: &GroupLine) -> Vec<(u32, Vec<Sequence>)> {
+    fn order(line: &GroupLine) -> Vec<(u64, Vec<Sequence>)> {
         let (mut order, mut place) = (Vec::new(), 0);
         while let Some((at, number)) = line.next_from(place) {
             let runs = line.available(number, usize::MAX);
@@ -238,7 +370,7 @@ mod tests {
         line.gone(3, 1);
         assert_eq!(order(&line)[1], (7, vec![1, 4]));
         line.gone(1, 5);
-        assert!(line.is_empty() && line.groups.is_empty() && line.of.is_empty());
+        assert!(line.is_empty() && line.groups.is_empty() && line.members.len() == 0);
     }
 
     #[test]
@@ -259,7 +391,7 @@ mod tests {
             let mut line = GroupLine::default();
             // Whether each message is ready; `None` if it is not there.
             let mut model: Vec<Option<bool>> = vec![None; 20];
-            let group = |sequence: u64| 1 + (sequence % 3) as u32;
+            let group = |sequence: u64| 1 + sequence % 3;
             for (op, sequence) in ops {
                 let state = &mut model[sequence as usize];
                 match (op, *state) {

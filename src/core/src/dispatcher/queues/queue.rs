@@ -19,6 +19,7 @@ use super::leased::{Attempt, Leased};
 use super::priorities::{Priorities, by_priority};
 use super::queued_keys::QueuedKeys;
 use super::ready::Ready;
+use super::throttle::Throttle;
 use super::ttl::LoggedTtls;
 use super::turns::Turns;
 use super::watermark::Watermark;
@@ -191,6 +192,8 @@ pub(crate) struct RareState {
     pub(crate) attributes: Option<Arc<Table>>,
     /// See [`PAUSED`](super::PAUSED).
     pub(super) is_paused: bool,
+    /// If its deliveries have a rate.
+    pub(super) throttle: Option<Box<Throttle>>,
     /// Whether it holds the parked messages of another queue.
     pub(super) is_parking: bool,
     /// See [`Queue::has_parked_too_much`].
@@ -440,6 +443,8 @@ impl Queue {
         }
         self.ready
             .set_last_value_header(policies.definition().and_then(|d| d.last_value_key.as_ref()));
+        self.set_order_key(policies.definition().and_then(|d| d.order_key.as_ref()));
+        self.set_delivery_rate(policies.definition().and_then(|d| d.delivery_rate));
         let options = (options != *self.def.options).then_some(options);
         self.policy_effects = (policies.are_any() || options.is_some())
             .then(|| Box::new(PolicyEffects { policies, options }));

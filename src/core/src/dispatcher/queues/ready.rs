@@ -8,7 +8,7 @@ use isthmus_model::Sequence;
 
 use super::browsing::Browser;
 use super::cursors::Cursor;
-use super::group_line::GroupLine;
+use super::group_line::{GroupLine, Order};
 use super::last_values::LastValues;
 use super::ranges::Ranges;
 use super::skipped::Skipped;
@@ -66,8 +66,9 @@ impl Range {
 /// choosing consumer has seen a fresh message, and each has seen the skipped ones up to some place.
 /// Each is told of requeued messages.
 ///
-/// In a queue with **strict groups** the line of groups says who gets what. It looks at no priorities, and
-/// has all messages among the `returned` ones, from which any can be taken.
+/// In a queue with **strict groups**, which is a FIFO queue or one that is ordered by key, the line of
+/// groups says who gets what. It looks at no priorities, and has all messages among the `returned`
+/// ones, from which any can be taken.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
     lowest: Level,
@@ -126,11 +127,11 @@ impl Ready {
     /// Adds messages behind all others of their priority.
     #[inline]
     pub(super) fn append(&mut self, priority: u8, first: Sequence, len: u64, are_new: bool) {
-        if self.groups().is_some() {
-            return self.requeue(priority, first, len);
-        }
         if let Some(values) = self.last_values_mut() {
             values.came(first, len, are_new);
+        }
+        if self.groups().is_some() {
+            return self.insert(0, first, len);
         }
         self.len += len;
         self.has_news = true;
@@ -142,13 +143,21 @@ impl Ready {
     }
 
     /// Adds requeued messages.
-    pub(crate) fn requeue(&mut self, mut priority: u8, first: Sequence, len: u64) {
+    pub(crate) fn requeue(&mut self, priority: u8, first: Sequence, len: u64) {
         if let Some(groups) = self.groups_mut() {
-            groups.came(first, len);
-            priority = 0;
+            groups.delivered.add(first, len);
         }
         if let Some(values) = self.last_values_mut() {
             values.came(first, len, false);
+        }
+        self.insert(priority, first, len);
+    }
+
+    /// Adds messages at the position of their sequence.
+    fn insert(&mut self, mut priority: u8, first: Sequence, len: u64) {
+        if let Some(groups) = self.groups_mut() {
+            groups.came(first, len);
+            priority = 0;
         }
         self.len += len;
         self.has_news = true;
@@ -260,23 +269,49 @@ impl Ready {
         self.more.as_mut()?.groups.as_deref_mut()
     }
 
-    /// Begins or ends to keep groups in order.
-    pub(super) fn set_groups(&mut self, are_strict: bool) {
-        if self.groups().is_some() == are_strict {
-            return;
+    /// Whether it is a FIFO queue.
+    pub(crate) fn is_fifo(&self) -> bool {
+        self.groups().is_some_and(|groups| groups.key().is_none())
+    }
+
+    /// Whether it has strict groups, and reading further would make no message available.
+    pub(crate) fn all_groups_wait(&self) -> bool {
+        self.groups().is_some_and(|groups| {
+            let unknown = || groups.late().or_else(|| self.next_from(groups.looked_upto()));
+            groups.is_empty() && (!groups.has_room() || unknown().is_none())
+        })
+    }
+
+    /// Begins, changes or ends the order of groups. Returns whether that is a change, after which all
+    /// messages have the lowest priority.
+    pub(super) fn set_groups(&mut self, order: Option<Order>) -> bool {
+        if self.groups().map(GroupLine::order) == order.as_ref() {
+            return false;
         }
         let consumers = self.choosing();
         let more = self.more.get_or_insert_default();
-        more.groups = are_strict.then(Box::default);
+        let before = more.groups.take().map(|groups| groups.delivered);
+        let had_groups = before.is_some();
+        let (mut all, mut delivered) = (Ranges::default(), before.unwrap_or_default());
         let higher = std::mem::take(&mut more.higher);
-        let lowest = std::mem::take(&mut self.lowest);
-        self.len = 0;
-        for level in higher.into_values().chain([lowest]) {
-            for (first, len) in level.into_ranges() {
-                self.requeue(0, first, len);
+        for level in higher.into_values().chain([std::mem::take(&mut self.lowest)]) {
+            if !had_groups {
+                level.returned().clone().into_ranges().for_each(|it| delivered.add(it.0, it.1));
             }
+            level.into_ranges().for_each(|(first, len)| all.add(first, len));
         }
+        if let Some(order) = order {
+            more.groups = Some(Box::new(GroupLine::new(order, delivered)));
+        } else {
+            // Only what was delivered may count as requeued.
+            let fresh =
+                all.clone().into_ranges().flat_map(|(first, len)| delivered.gaps(first, len));
+            self.lowest.fresh = fresh.collect();
+            self.lowest.fresh.iter().for_each(|(first, len)| all.take(*first, *len));
+        }
+        self.lowest.returned = Some(Box::new(all));
         self.reset_cursors(&consumers);
+        true
     }
 
     /// The first ready messages from `at` on in a queue with strict groups, as far as they are
@@ -346,6 +381,7 @@ impl Ready {
         if let Some(more) = &mut self.more {
             more.cursors.remove(&consumer);
             more.browsers.remove(&consumer);
+            more.groups.iter_mut().for_each(|groups| groups.forget_consumer(consumer));
         }
     }
 
@@ -659,11 +695,11 @@ mod tests {
         ready.push(0, 1, 3);
         ready.push(5, 7, 2);
         ready.push(0, 4, 1);
-        ready.set_groups(true);
+        ready.set_groups(Some(Order::Fifo));
         ready.push(5, 9, 1);
         assert_eq!((ready.len(), ready.next_from(3)), (7, Some((3, 2))));
         ready.take_at(8, 1);
-        ready.set_groups(false);
+        ready.set_groups(None);
         assert_eq!(drain(&mut ready, 2), [1, 2, 3, 4, 7, 9]);
     }
 

@@ -51,6 +51,8 @@ pub struct QueueCounters {
     pub expired: u64,
     /// Messages rejected, expired or over a limit that no dead-letter exchange took.
     pub dropped: u64,
+    /// How often deliveries have waited for the queue's rate.
+    pub rate_waits: u64,
 }
 
 impl QueueCounters {
@@ -58,7 +60,12 @@ impl QueueCounters {
     fn sum(&self) -> u64 {
         let delivered = self.delivered + self.delivered_settled + self.fetched;
         let gone = self.acknowledged + self.dead_lettered + self.expired + self.dropped;
-        self.published + delivered + self.fetched_settled + self.redelivered + gone
+        self.published
+            + delivered
+            + self.fetched_settled
+            + self.redelivered
+            + gone
+            + self.rate_waits
     }
 }
 
@@ -73,6 +80,8 @@ pub struct QueueStats {
     pub unacked: u64,
     /// Messages that are not visible yet, and that nobody has taken; also held dead letters.
     pub delayed: u64,
+    /// Ready messages that are known to wait for an earlier one with their key.
+    pub blocked: u64,
     /// Its consumers.
     pub consumers: u32,
     /// What happened to its messages.
@@ -117,6 +126,7 @@ struct Amounts {
     ready_bytes: u64,
     unacked: u64,
     delayed: u64,
+    blocked: u64,
     consumers: u32,
     /// Whether `ready` counts messages of a stream.
     is_stream: bool,
@@ -236,6 +246,7 @@ impl Queue {
             unacked: self.unacked(),
             delayed: self.leased().map_or(0, |leased| leased.hidden.delayed())
                 + self.held_dead_letters().0,
+            blocked: self.ready.groups().map_or(0, |groups| groups.blocked_by_key()),
             consumers: self.consumers.len() as u32,
             is_stream: ready > 0 && self.stream().is_some(),
             transient_bytes: 0,
@@ -314,13 +325,15 @@ impl Queue {
 
     /// How much is in it now.
     pub(crate) fn stats(&self) -> QueueStats {
-        let Amounts { ready, ready_bytes, unacked, delayed, consumers, .. } = self.amounts();
+        let Amounts { ready, ready_bytes, unacked, delayed, blocked, consumers, .. } =
+            self.amounts();
         let stats = self.stats.as_deref();
         QueueStats {
             ready,
             ready_bytes,
             unacked,
             delayed,
+            blocked,
             consumers,
             counters: stats.map(|stats| stats.counters).unwrap_or_default(),
             changed_at: stats.map_or(Time(0), |stats| stats.changed_at),

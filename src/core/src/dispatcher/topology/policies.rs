@@ -279,6 +279,10 @@ impl Catalog {
     /// Applies the policies of a queue for the first time in this term.
     fn match_queue(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
         self.apply_queue_policies(turn, queues, id);
+        if let Some(queue) = queues.get_mut(id) {
+            // The previous leader may just have used the burst.
+            queue.spend_rate(u32::MAX, turn.clock.monotonic);
+        }
         if queues.get(id).is_some_and(Queue::has_unlogged_ttl) {
             self.policy_round.unlogged_ttls.push(id);
         }

@@ -84,6 +84,10 @@ impl Declarations<'_> {
                 if policy.definition().discards_undeliverable.is_some() {
                     ledger.formats().check_newest("the policy key 'undeliverable'")?;
                 }
+                if let Some(name) = policy.definition().order_or_rate_key() {
+                    ledger.formats().check_newest(&format!("the policy key '{name}'"))?;
+                    self.check_named_queues(&key.vhost, &policy, name)?;
+                }
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),
@@ -105,6 +109,33 @@ impl Declarations<'_> {
             },
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a policy with an order or a rate that names a queue in which `key` cannot work. A
+    /// broader pattern only skips such queues.
+    fn check_named_queues(
+        &self,
+        vhost: &str,
+        policy: &Policy,
+        key: &str,
+    ) -> Result<(), CommandError> {
+        for name in policy.exact_names() {
+            let found = self.catalog.topology.queue(vhost, &name).ok();
+            let queue = found.and_then(|found| self.queues.get(found.id));
+            let Some(queue) = queue.filter(|queue| policy.names_queue(&queue.def)) else {
+                continue;
+            };
+            let why = if queue.def.is_stream() {
+                Some("each consumer of a stream reads it in order, at its own pace")
+            } else {
+                policy.definition().order_key.as_ref().and(queue.why_not_ordered_by_key())
+            };
+            if let Some(why) = why {
+                let text = format!("'{key}' does not apply to '{name}': {why}");
+                return Err(CommandError::Invalid(text));
+            }
+        }
+        Ok(())
     }
 
     /// Makes a durable queue without a type a stream, if that is the default of its virtual host.

@@ -26,7 +26,7 @@ const fn count(name: &'static str, help: &'static str, value: fn(&QueueStats) ->
     ("queue_delivery_metrics", Metric { name, kind: Type::Counter, help, value })
 }
 
-static METRICS: [Grouped; 16] = [
+static METRICS: [Grouped; 18] = [
     gauge("queue_coarse_metrics", "queue_messages_ready", "Messages waiting for a consumer", |q| {
         q.ready
     }),
@@ -48,6 +48,15 @@ static METRICS: [Grouped; 16] = [
     ),
     gauge("queue_metrics", "queue_messages_delayed", "Messages whose delay has not ended", |q| {
         q.delayed
+    }),
+    gauge(
+        "queue_metrics",
+        "queue_messages_blocked",
+        "Ready messages that are known to wait for an earlier one with their key",
+        |q| q.blocked,
+    ),
+    count("queue_rate_limit_waits_total", "Times that deliveries waited for the rate limit", |q| {
+        q.counters.rate_waits
     }),
     count("queue_messages_published_total", "Messages published to the queue", |q| {
         q.counters.published

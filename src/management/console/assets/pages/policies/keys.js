@@ -64,6 +64,13 @@ export const GROUPS = [
     { name: 'delayed-retry-max', label: 'Maximum retry delay', type: 'time', isForOperators: true },
     { name: 'delayed-retry-multiplier', label: 'Backoff multiplier', type: 'fraction' },
   ] },
+  { title: 'Order and rate', scopes: ['queues'], keys: [
+    { name: 'order-by-header', label: 'Order by header', type: 'text',
+      hint: 'Messages with the same value are delivered one at a time.' },
+    { name: 'order-by-routing-key', label: 'Order by routing key', type: 'flag' },
+    { name: 'delivery-rate', label: 'Delivery rate', type: 'fraction', hint: 'Messages per second, for all consumers together.' },
+    { name: 'delivery-burst', label: 'Delivery burst', type: 'count', min: 1, hint: 'By default, a tenth of the rate.' },
+  ] },
   { title: 'Deduplication', scopes: ['queues', 'exchanges'], keys: [
     { name: 'x-message-deduplication', label: 'Deduplicate queued messages', type: 'flag', only: 'queues',
       hint: 'Compares the header x-deduplication-header.' },

@@ -29,6 +29,9 @@ const LOOP_AFTER: Duration = Duration::from_secs(60);
 /// Dead letters are not reported while somebody has removed one within this time.
 const HANDLED_WITHIN: Duration = Duration::from_secs(60);
 
+/// A queue counts as limited by its rate for this long after a delivery has waited for it.
+const THROTTLED_WITHIN: Duration = Duration::from_secs(60);
+
 /// Selectors that a finding names.
 const SELECTORS_MAX: usize = 3;
 
@@ -61,6 +64,7 @@ struct Counts {
     redelivered: u64,
     /// Messages that have left the queue.
     finished: u64,
+    rate_waits: u64,
     consumers: u32,
 }
 
@@ -74,6 +78,7 @@ impl Counts {
             acknowledged: counters.acknowledged,
             redelivered: counters.redelivered,
             finished: counters.acknowledged + counters.dead_lettered + counters.dropped,
+            rate_waits: counters.rate_waits,
             consumers: *consumers,
         }
     }
@@ -102,6 +107,8 @@ pub(super) struct Track {
     progress_at: Instant,
     polled_at: Option<Instant>,
     acknowledged_at: Option<Instant>,
+    /// When deliveries last waited for the queue's rate.
+    throttled_at: Option<Instant>,
     redelivering: Option<Redelivering>,
     growth: Growth,
     growth_rate: Option<f64>,
@@ -122,6 +129,7 @@ impl Track {
             progress_at: now,
             polled_at: None,
             acknowledged_at: None,
+            throttled_at: None,
             redelivering: None,
             growth: Growth::default(),
             growth_rate: None,
@@ -144,6 +152,9 @@ impl Track {
         }
         if before.is_some_and(|before| before.acknowledged != counts.acknowledged) {
             self.acknowledged_at = Some(now);
+        }
+        if before.map_or(0, |before| before.rate_waits) != counts.rate_waits {
+            self.throttled_at = Some(now);
         }
         if before.is_none_or(|before| before.unacked == 0 || before.settled() != counts.settled()) {
             self.progress_at = now;
@@ -224,7 +235,13 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
     if stats.ready == 0 {
         return None;
     }
-    if is_head_stuck && let Some(finding) = unmatched(queue) {
+    let is_throttled = is_within(track.throttled_at, THROTTLED_WITHIN, now);
+    // The oldest message may also wait for the rate, or for its key.
+    let is_withheld = is_throttled || stats.blocked > 0;
+    if is_head_stuck
+        && !is_withheld
+        && let Some(finding) = unmatched(queue)
+    {
         return Some(finding);
     }
     match queue.role {
@@ -233,7 +250,9 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
             Some(dead_letters(queue).after(if is_polled { GRACE } else { Duration::ZERO }))
         }
         Role::Work if stats.consumers == 0 && !is_polled => Some(no_consumer(queue)),
-        Role::Work | Role::DeadLetters => track.growth_rate.map(|rate| falls_behind(queue, rate)),
+        Role::Work | Role::DeadLetters => {
+            track.growth_rate.map(|rate| falls_behind(queue, rate, is_throttled))
+        }
     }
 }
 
@@ -313,9 +332,16 @@ fn dead_letters(queue: &Queue<'_>) -> Finding {
     finding(queue, Kind::DeadLetters, "has dead letters", reason, advice)
 }
 
-fn falls_behind(queue: &Queue<'_>, rate: f64) -> Finding {
+fn falls_behind(queue: &Queue<'_>, rate: f64, is_throttled: bool) -> Finding {
     let reason = growing(rate, queue.backlog.stats.ready);
-    let advice = "Add consumers, or check what slows them down.";
+    let QueueStats { ready, blocked, .. } = queue.backlog.stats;
+    let advice = if is_throttled {
+        "Its policy limits deliveries. Raise its delivery-rate, or publish less."
+    } else if blocked > ready / 2 {
+        "Most messages wait for an earlier one with their key. Check what slows that key down."
+    } else {
+        "Add consumers, or check what slows them down."
+    };
     finding(queue, Kind::FallsBehind, "is falling behind", reason, advice)
 }
 
