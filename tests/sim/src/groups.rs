@@ -1,5 +1,6 @@
 //! Clients that send to a queue with strict groups and take from it as those of Amazon SQS do: by leases
-//! that last longer than the run, which any connection may end.
+//! that last longer than the run, which any connection may end. The queue is a FIFO queue, or has a
+//! policy that orders it by key and may limit its rate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +8,14 @@ use std::time::Duration;
 use isthmus_contract::{Command, Reply, TopologyChange};
 use isthmus_model::{
     Batch, BatchBuilder, ChangeLeases, EncodingId, Enqueue, EnqueueOptions, LeaseAnswer,
-    LeaseChange, LeaseEnd, Lifetime, Properties, QueueDef, RecordAddress, RecordFlags,
-    SharedOptions, Table, Take, Value, attributes,
+    LeaseChange, LeaseEnd, Lifetime, Properties, QueueDef, RecordAddress, RecordFlags, SettingKey,
+    SettingKind, SharedOptions, Table, Take, Value, attributes,
 };
 use isthmus_storage::fs::Rng;
 use parking_lot::Mutex;
 
-use crate::client::{Client, Disconnected, id_of};
+use crate::client::{Client, Disconnected, TIMEOUT, id_of};
+use crate::node::VHOST;
 use crate::oracle::{Oracle, Violation};
 use crate::protocols::ENCODINGS;
 use crate::workload::ClientContext;
@@ -43,11 +45,24 @@ pub(crate) struct Groups {
     /// By their numbers, from 1.
     messages: Arc<Mutex<Vec<Message>>>,
     oracle: Oracle,
+    /// The policy of the queue, unless it is a FIFO queue.
+    policy: Option<Table>,
 }
 
 impl Groups {
-    pub(crate) fn new(oracle: &Oracle) -> Groups {
-        Groups { messages: Arc::default(), oracle: oracle.clone() }
+    /// A cluster that `begins_old` refuses these policies until it has switched its format.
+    pub(crate) fn new(oracle: &Oracle, mut rng: Rng, begins_old: bool) -> Groups {
+        let text = |text: &str| Value::String(text.to_owned());
+        let mut definition = vec![("order-by-header".to_owned(), text("JMSXGroupID"))];
+        if rng.chance(50) {
+            definition.push(("delivery-rate".to_owned(), Value::Uint(5 + rng.below(50))));
+        }
+        let policy = Table(vec![
+            ("pattern".to_owned(), text(&format!("^{QUEUE}$"))),
+            ("definition".to_owned(), Value::Map(Table(definition))),
+        ]);
+        let policy = (!begins_old && rng.chance(50)).then_some(policy);
+        Groups { messages: Arc::default(), oracle: oracle.clone(), policy }
     }
 
     fn sending(&self, group: u64, count: u64) -> Vec<u64> {
@@ -92,7 +107,8 @@ impl Groups {
         let earlier = messages[..id as usize - 1].iter().zip(1..);
         let mut earlier = earlier.filter(|(other, _)| other.group == message.group);
         let passed = earlier.find(|(other, id)| {
-            let is_with_it = taken[..at].iter().any(|(before, _)| before == id);
+            let is_with_it =
+                self.policy.is_none() && taken[..at].iter().any(|(before, _)| before == id);
             other.is_stored && !other.is_deleting && !is_with_it
         });
         passed.map(|(other, id)| format!("is taken before {id} of its group, {other:?}"))
@@ -110,7 +126,19 @@ impl Groups {
     }
 }
 
-async fn declare(client: &mut Client) -> Result<(), Disconnected> {
+async fn set_policy(policy: &Table, context: &ClientContext) -> Result<(), Disconnected> {
+    let leader = context.running.all().into_iter().find(|(_, node)| *node.broker.leads().borrow());
+    let (_, leader) = leader.ok_or(Disconnected)?;
+    let key = SettingKey::of_vhost(SettingKind::Policy, VHOST, QUEUE);
+    let set = async { leader.broker.operator().await?.set(key, Some(policy.clone())).await };
+    tokio::time::timeout(TIMEOUT, set).await.ok().and_then(Result::ok).ok_or(Disconnected)
+}
+
+async fn declare(
+    groups: &Groups,
+    context: &ClientContext,
+    client: &mut Client,
+) -> Result<(), Disconnected> {
     let def = QueueDef {
         name: QUEUE.into(),
         lifetime: Lifetime::Durable,
@@ -118,6 +146,10 @@ async fn declare(client: &mut Client) -> Result<(), Disconnected> {
         options: SharedOptions::default(),
         arguments: Table::default(),
     };
+    if let Some(policy) = &groups.policy {
+        set_policy(policy, context).await?;
+        return client.declare(QUEUE).await;
+    }
     let strict = (attributes::GROUPS.to_owned(), Value::String("strict".to_owned()));
     let change = TopologyChange::DeclareQueueWith { def, attributes: Table(vec![strict]) };
     client.ask(|token| Command::Topology { token, change }).await.map(drop)
@@ -137,7 +169,7 @@ async fn send(
     rng: &mut Rng,
     client: &mut Client,
 ) -> Result<(), Disconnected> {
-    declare(client).await?;
+    declare(groups, context, client).await?;
     for _ in 0..30 {
         if context.stops() {
             break;
@@ -174,7 +206,7 @@ async fn receive(
     client: &mut Client,
     held: &mut Vec<(u64, LeaseChange)>,
 ) -> Result<(), Disconnected> {
-    declare(client).await?;
+    declare(groups, context, client).await?;
     for _ in 0..30 {
         if context.stops() {
             break;
@@ -244,7 +276,7 @@ pub(crate) async fn check(
     for _ in 0..100 {
         let Some(mut client) = context.connect(rng).await else { break };
         let change = TopologyChange::DescribeQueue { name: QUEUE.into() };
-        if declare(&mut client).await.is_ok()
+        if declare(groups, context, &mut client).await.is_ok()
             && let Ok(Reply::QueueDescription(queue)) =
                 client.ask(|token| Command::Topology { token, change }).await
         {

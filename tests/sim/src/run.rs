@@ -151,7 +151,8 @@ async fn in_simulation(
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(consumer(context.clone(), own)));
     }
-    let groups = rng.chance(40 / rarer).then(|| Groups::new(&oracle));
+    let groups =
+        rng.chance(40 / rarer).then(|| Groups::new(&oracle, Rng::new(!seed), setup.begins_old));
     if let Some(groups) = &groups {
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(groups::sender(groups.clone(), context.clone(), own)));

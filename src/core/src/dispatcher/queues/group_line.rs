@@ -88,7 +88,7 @@ impl Heads {
     }
 }
 
-/// Whether the messages of a FIFO queue's group do not wait for each other.
+/// Whether the messages of a group do not wait for each other.
 fn is_unordered(number: u64) -> bool {
     #[cfg(debug_assertions)]
     if crate::planted::opens_groups_twice() {
@@ -148,7 +148,7 @@ impl GroupLine {
             return self.settle(number);
         }
         // A late message goes to the back too, because a later one of its key may be in flight.
-        let is_head = number == NO_GROUP || {
+        let is_head = is_unordered(number) || {
             let messages = &mut self.groups.entry(number).or_default().messages;
             messages.push_back(sequence);
             messages.len() == 1

@@ -27,6 +27,7 @@ mod handover;
 mod holding;
 mod jms;
 mod jms_policies;
+mod keys_and_rates;
 mod leases;
 mod leases_model;
 mod lifetime;

@@ -163,6 +163,7 @@ pub(super) fn policy(random: &mut Random, name: &str) -> (Table, Limits) {
         ..limits(random)
     };
     let retries = random.maybe(&["failed", "returned", "all"]);
+    let (order, burst) = (random.maybe(&["key", "JMSXGroupID"]), random.rarely(&[1, 10]));
     let forward = |to| Value::List(vec![Value::Map(table(&[("queue", text(to))]))]);
     let definition = present([
         ("message-ttl", number(limits.ttl_ms)),
@@ -184,9 +185,16 @@ pub(super) fn policy(random: &mut Random, name: &str) -> (Table, Limits) {
         ("transient-messages", random.rarely(&["memory", "auto", "store"]).map(text)),
         ("consumer-timeout", number(random.rarely(&[1000]))),
         ("expiry-scan-period", number(random.maybe(&[100]))),
-        ("prioritized-messages", random.rarely(&[true]).map(Value::Bool)),
+        (
+            "prioritized-messages",
+            random.rarely(&[true]).filter(|_| order.is_none()).map(Value::Bool),
+        ),
+        ("order-by-header", order.map(text)),
+        ("delivery-rate", number(burst.map(|_| 20))),
+        ("delivery-burst", number(burst)),
         ("forward-to", random.rarely(&["copies", STREAM]).map(forward)),
     ]);
-    let pattern = text(&format!("^{name}$"));
+    // An order for the exact name of a FIFO queue is refused.
+    let pattern = text(&format!("^{name}"));
     (table(&[("pattern", pattern), ("definition", Value::Map(definition))]), limits)
 }

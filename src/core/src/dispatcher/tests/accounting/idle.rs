@@ -8,7 +8,7 @@ use super::super::rig::*;
 use super::operations::is_selected;
 use super::{CLIENTS, QUEUES, World};
 use crate::dispatcher::consumers::Consumer;
-use crate::dispatcher::queues::Exit;
+use crate::dispatcher::queues::{Exit, Queue};
 
 impl World {
     pub(super) fn check_idle(&self) {
@@ -80,6 +80,20 @@ impl World {
         assert!(deleted >= term.deleted_with_queues, "deleted queues have uncounted messages");
     }
 
+    fn waits_for_rate(&self, queue: &Queue) -> bool {
+        !queue.ready.is_empty() && queue.rate_allowance(self.rig.clock.monotonic) == Some(0)
+    }
+
+    /// Lets time pass if a consumer waits for the rate of its queue.
+    fn wait_for_rates(&mut self) -> bool {
+        let is_waiting = |queue: &Queue| !queue.turns.is_empty() && self.waits_for_rate(queue);
+        let waits = self.rig.dispatcher.queues.iter().any(is_waiting);
+        if waits {
+            self.rig.advance_ms(500);
+        }
+        waits
+    }
+
     fn is_window_full(&self, consumer: &Consumer) -> bool {
         let session = self.rig.dispatcher.sessions.get(consumer.session).unwrap();
         consumer.window().and_then(|id| session.windows.get(id)).is_some_and(|it| it.left() == 0)
@@ -99,11 +113,14 @@ impl World {
                 _ => true,
             };
             let mut copies = self.books.accounts[&queue.id].copies.iter();
+            let waits_for_keys = queue.ready.all_groups_wait()
+                || queue.ready.groups().is_some() && consumer.filter.is_some();
             // Groups and expired messages that cannot be moved hold others back on purpose.
             let is_blocked =
-                self.holds_moves || queue.ready.groups().is_some() || queue.is_sticky();
+                self.holds_moves || queue.ready.is_fifo() || queue.is_sticky() || waits_for_keys;
             has_credit
                 && !is_blocked
+                && !self.waits_for_rate(queue)
                 && queue.serves(*key)
                 && !queue.ready.is_empty()
                 && (consumer.filter.is_none()
@@ -191,6 +208,7 @@ impl World {
                 || self.read_pages()
                 || self.rig.propose()
                 || self.commit()
+                || self.wait_for_rates()
             {
                 self.read_outbox(CLIENTS[0]);
                 self.dispatch();
