@@ -22,15 +22,26 @@ type Outcome<'a, T> = BoxFuture<'a, Result<T, CommandError>>;
 /// Whether a client of another machine can reach a listener whose clients are relayed. The HTTP
 /// listeners serve the console too, so the relay judges their WebSockets one by one.
 fn has_remote_listener(config: &Config) -> bool {
-    let is_relayed = |name| !crate::config::HTTP.has(name) && !PROMETHEUS.has(name) && !crate::aws::is_listener(name);
-    let open = config.listeners.iter().filter(|it| is_relayed(it.listener.name) && (!it.is_tls || config.tls.is_on()));
+    let is_relayed = |name| {
+        !crate::config::HTTP.has(name) && !PROMETHEUS.has(name) && !crate::aws::is_listener(name)
+    };
+    let open = config
+        .listeners
+        .iter()
+        .filter(|it| is_relayed(it.listener.name) && (!it.is_tls || config.tls.is_on()));
     open.flat_map(|it| &it.addrs.0).any(|addr| !addr.is_loopback())
 }
 
 /// The coordinator, which admits clients and which `api` manages from now on. It does not run yet.
-pub(crate) fn prepare(config: &Config, broker: &Broker, bridges: &Arc<Bridges>, api: &Api) -> Arc<Coordinator> {
+pub(crate) fn prepare(
+    config: &Config,
+    broker: &Broker,
+    bridges: &Arc<Bridges>,
+    api: &Api,
+) -> Arc<Coordinator> {
     let (bridges, relay) = (Arc::clone(bridges), Arc::clone(broker.relay()));
-    let coordinator = Coordinator::new(broker.inner().clone(), bridges, relay, has_remote_listener(config));
+    let coordinator =
+        Coordinator::new(broker.inner().clone(), bridges, relay, has_remote_listener(config));
     api.set_migration(Arc::new(Managed(Arc::clone(&coordinator))));
     coordinator
 }
@@ -43,11 +54,21 @@ impl Migration for Managed {
         self.0.status()
     }
 
-    fn preview<'a>(&'a self, user: &'a dyn User, operator: &'a Client, request: StartMigration) -> Outcome<'a, MigrationPreview> {
+    fn preview<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        request: StartMigration,
+    ) -> Outcome<'a, MigrationPreview> {
         self.0.preview(user, operator, request)
     }
 
-    fn start<'a>(&'a self, user: &'a dyn User, operator: Client, request: StartMigration) -> Outcome<'a, MigrationStatus> {
+    fn start<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: Client,
+        request: StartMigration,
+    ) -> Outcome<'a, MigrationStatus> {
         self.0.start(user, operator, request)
     }
 
@@ -63,7 +84,11 @@ impl Migration for Managed {
         self.0.switch(operator, Side::Old, terms)
     }
 
-    fn finish(&self, operators: [Client; 2], is_forced: bool) -> Outcome<'_, FinishMigrationResult> {
+    fn finish(
+        &self,
+        operators: [Client; 2],
+        is_forced: bool,
+    ) -> Outcome<'_, FinishMigrationResult> {
         self.0.finish(operators, is_forced)
     }
 

@@ -15,6 +15,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-key-store", &[]),
     ("isthmus-model", &[]),
     ("isthmus-platform", &[]),
+    ("isthmus-rate", &[]),
     ("isthmus-text", &[]),
     ("isthmus-tasks", &["isthmus-backoff"]),
     ("isthmus-contract", &["isthmus-model"]),
@@ -26,7 +27,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-outbound", &["isthmus-ciphers", "isthmus-text"]),
     ("isthmus-pattern", &[]),
     ("isthmus-iam", &[]),
-    ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
+    ("isthmus-core", &["isthmus-model", "isthmus-pattern", "isthmus-rate"]),
     ("isthmus-upgrade", &["isthmus-model", "isthmus-contract", "isthmus-core"]),
     ("isthmus-storage", &["isthmus-ciphers"]),
     ("isthmus-auth-http", &["isthmus-outbound"]),
@@ -179,7 +180,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "isthmus-coordinator",
-        &["isthmus-api", "isthmus-backoff", "isthmus-bridge", "isthmus-broker", "isthmus-model", "isthmus-relay"],
+        &[
+            "isthmus-api",
+            "isthmus-backoff",
+            "isthmus-bridge",
+            "isthmus-broker",
+            "isthmus-model",
+            "isthmus-relay",
+        ],
     ),
     // The demo is a client of the protocols.
     (

@@ -80,11 +80,16 @@ async fn drain(
     while rounds < ROUNDS_MAX && fruitless < FRUITLESS_ROUNDS_MAX && !*stop.borrow() {
         if let Some(held) = backlogs.iter().find(|it| it.consumers > 0) {
             if began.elapsed() >= RETRY_AFTER_MAX {
-                return Err(format!("{} has a consumer at the old broker, which may hold messages", held.key));
+                return Err(format!(
+                    "{} has a consumer at the old broker, which may hold messages",
+                    held.key
+                ));
             }
             sleep(RETRY_AFTER).await;
         } else {
-            let filled = Vec::from_iter(backlogs.iter().filter(|it| it.messages > 0 || it.role == Role::Copied));
+            let filled = Vec::from_iter(
+                backlogs.iter().filter(|it| it.messages > 0 || it.role == Role::Copied),
+            );
             if filled.is_empty() && rounds > 0 {
                 break;
             }
@@ -119,7 +124,8 @@ pub(crate) async fn end_pause(
             // Only the request that began it knew which queues had consumers.
             Stage::Holding { .. } => Ok(()),
             Stage::Draining { later, .. } => {
-                let drained = drain(brokers, at.other(), (counted.take(), later), stop, &mut moved).await;
+                let drained =
+                    drain(brokers, at.other(), (counted.take(), later), stop, &mut moved).await;
                 if *stop.borrow() {
                     return None;
                 }
@@ -181,7 +187,9 @@ pub(crate) async fn keep_moving(brokers: &impl Brokers, from: Side, stop: &watch
             let left = snapshot.backlogs.iter().filter(|it| it.role != Role::Copied);
             let remaining = left.map(|it| it.messages).sum();
             waiting = snapshot.backlogs;
-            waiting.retain(|it| it.can_follow() && !busy.contains(&it.key) && !ended.contains(&it.key));
+            waiting.retain(|it| {
+                it.can_follow() && !busy.contains(&it.key) && !ended.contains(&it.key)
+            });
             // Late messages of working queues go before dead letters.
             waiting.sort_by_key(|it| it.role != Role::Later);
             failure.take().map_or(Ok(remaining), Err)

@@ -32,7 +32,12 @@ pub(crate) trait Brokers: Sync {
 
     /// Moves the counted messages of `backlog`, fewer if `stop` is true or the rest is not delivered.
     /// Returns how many it has moved.
-    fn transfer(&self, from: Side, backlog: &Backlog, stop: watch::Receiver<bool>) -> impl Outcome<u64>;
+    fn transfer(
+        &self,
+        from: Side,
+        backlog: &Backlog,
+        stop: watch::Receiver<bool>,
+    ) -> impl Outcome<u64>;
 
     /// Shows what is left at the broker that is not in charge, or why that is not known.
     fn report(&self, remaining: Result<u64, String>);

@@ -83,7 +83,12 @@ fn not_running() -> CommandError {
 
 impl Coordinator {
     /// From now on, `relay` admits clients by the stored migration.
-    pub fn new(broker: Broker, bridges: Arc<Bridges>, relay: Arc<Relay>, has_remote_listener: bool) -> Arc<Self> {
+    pub fn new(
+        broker: Broker,
+        bridges: Arc<Bridges>,
+        relay: Arc<Relay>,
+        has_remote_listener: bool,
+    ) -> Arc<Self> {
         let coordinator = Arc::new(Coordinator {
             broker,
             bridges,
@@ -105,7 +110,8 @@ impl Coordinator {
     }
 
     pub(crate) fn old_broker(&self, record: &Record) -> Arc<OldBroker> {
-        let owner = record.external_owner.as_ref().or(record.owner.as_ref()).map_or("", String::as_str);
+        let owner =
+            record.external_owner.as_ref().or(record.owner.as_ref()).map_or("", String::as_str);
         let (bridges, address) = (Arc::clone(&self.bridges), record.address.clone());
         Arc::new(OldBroker::new(bridges, address, owner, record.external_owner.is_some()))
     }
@@ -115,7 +121,10 @@ impl Coordinator {
             _ if !record.is_running() => Admission::Serve,
             Some(Side::Here) => Admission::Serve,
             Some(Side::Old) => match old.relay_connector() {
-                Ok(connector) => Admission::Relay(Arc::new(Upstreams { routes: record.routes.clone(), connector })),
+                Ok(connector) => Admission::Relay(Arc::new(Upstreams {
+                    routes: record.routes.clone(),
+                    connector,
+                })),
                 Err(_) => Admission::Hold,
             },
             None => Admission::Hold,
@@ -126,15 +135,19 @@ impl Coordinator {
         let stored = Arc::clone(self.broker.settings().borrow().get(&self.key)?);
         let mut current = self.current.lock();
         // The relay's CA file may appear later.
-        let is_blocked = |it: &Current| matches!(it.admission, Admission::Hold) && it.record.stage.reached().is_some();
+        let is_blocked = |it: &Current| {
+            matches!(it.admission, Admission::Hold) && it.record.stage.reached().is_some()
+        };
         if current.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.stored, &stored) || is_blocked(it)) {
             let record = Arc::new(Record::read(&self.broker, &stored)?);
             let is_same = |it: &Record| {
-                (&it.address, &it.owner, &it.external_owner) == (&record.address, &record.owner, &record.external_owner)
+                (&it.address, &it.owner, &it.external_owner)
+                    == (&record.address, &record.owner, &record.external_owner)
             };
             let kept = current.take().filter(|it| is_same(&it.record));
             let old = kept.map_or_else(|| self.old_broker(&record), |it| it.old);
-            *current = Some(Current { admission: Self::admission_of(&record, &old), stored, record, old });
+            *current =
+                Some(Current { admission: Self::admission_of(&record, &old), stored, record, old });
         }
         current.clone()
     }
@@ -155,7 +168,9 @@ impl Coordinator {
         let live = self.latest(operator)?;
         let record = live.record.lock().clone();
         if record.is_paused(&self.broker) {
-            return Err(refused("the migration is paused after a restore; `isthmus migrate start` resumes it"));
+            return Err(refused(
+                "the migration is paused after a restore; `isthmus migrate start` resumes it",
+            ));
         }
         if record.is_running() { Ok(live) } else { Err(not_running()) }
     }
@@ -163,10 +178,13 @@ impl Coordinator {
     /// Has the service run `change` while nothing else happens. It goes on if the caller does not wait.
     pub(crate) async fn exclusively<T: Send + 'static>(
         &self,
-        change: impl for<'a> FnOnce(&'a Coordinator) -> BoxFuture<'a, Result<T, CommandError>> + Send + 'static,
+        change: impl for<'a> FnOnce(&'a Coordinator) -> BoxFuture<'a, Result<T, CommandError>>
+        + Send
+        + 'static,
     ) -> Result<T, CommandError> {
         let (reply, replied) = oneshot::channel();
-        let request: Request = Box::new(move |this| Box::pin(async move { drop(reply.send(change(this).await)) }));
+        let request: Request =
+            Box::new(move |this| Box::pin(async move { drop(reply.send(change(this).await)) }));
         let sent = self.requests.lock().as_ref().and_then(|it| it.send(request).ok());
         sent.ok_or(CommandError::NotLeader)?;
         replied.await.map_err(|_| CommandError::NotLeader)?
@@ -214,17 +232,27 @@ impl Coordinator {
     /// # Errors
     /// If no migration runs, a switch is under way, or the old broker fails.
     #[inline(never)]
-    pub fn check<'a>(&'a self, operator: &'a Client, terms: SwitchBrokers) -> BoxFuture<'a, Result<SwitchCheck, CommandError>> {
+    pub fn check<'a>(
+        &'a self,
+        operator: &'a Client,
+        terms: SwitchBrokers,
+    ) -> BoxFuture<'a, Result<SwitchCheck, CommandError>> {
         Box::pin(async move {
             let live = Live { owner: terms.owner.clone(), ..self.live(operator)? };
             let from = live.record.lock().stage.reached();
             let from = from.ok_or_else(|| refused("the brokers are being switched"))?;
-            Ok(plan(&live.observe(from, Alignment::Check).await.map_err(refused)?, from, &terms).check)
+            Ok(plan(&live.observe(from, Alignment::Check).await.map_err(refused)?, from, &terms)
+                .check)
         })
     }
 
     /// Puts `to` in charge, if it is not. `None` then.
-    async fn decide(&self, operator: &Client, to: Side, terms: &SwitchBrokers) -> Result<Option<Decision>, CommandError> {
+    async fn decide(
+        &self,
+        operator: &Client,
+        to: Side,
+        terms: &SwitchBrokers,
+    ) -> Result<Option<Decision>, CommandError> {
         let live = Live { owner: terms.owner.clone(), ..self.live(operator)? };
         let record = live.record.lock().clone();
         live.old.resume();
@@ -234,11 +262,16 @@ impl Coordinator {
                 "the previous switch is still moving its backlogs; wait for that, or repeat it with --force",
             )),
             Stage::Draining { .. } if terms.force => {
-                tracing::warn!("the pause was ended by force, so new messages can overtake the backlogs");
+                tracing::warn!(
+                    "the pause was ended by force, so new messages can overtake the backlogs"
+                );
                 live.store(Stage::Settled { at: to }).await.map(|()| None).map_err(refused)
             }
             Stage::Settled { at: Side::Old } if to == Side::Old => {
-                Record { is_rolled_back: true, ..record }.store(&self.broker, operator).await.map(|()| None)
+                Record { is_rolled_back: true, ..record }
+                    .store(&self.broker, operator)
+                    .await
+                    .map(|()| None)
             }
             stage if stage.in_charge() == to => Ok(None),
             _ => {
@@ -249,7 +282,8 @@ impl Coordinator {
                 }
                 let mut decision = switch(&live, to.other(), terms).await.map_err(refused)?;
                 if let Some(counted) = decision.counted.take() {
-                    *self.progress.lock() = Progress { counted: Some(counted), ..Progress::default() };
+                    *self.progress.lock() =
+                        Progress { counted: Some(counted), ..Progress::default() };
                 }
                 Ok(Some(decision))
             }
@@ -283,18 +317,33 @@ impl Coordinator {
     /// # Errors
     /// If no migration runs, or a broker fails. The status then says which one is in charge.
     #[inline(never)]
-    pub fn switch(&self, operator: Client, to: Side, terms: SwitchBrokers) -> BoxFuture<'_, Result<SwitchResult, CommandError>> {
+    pub fn switch(
+        &self,
+        operator: Client,
+        to: Side,
+        terms: SwitchBrokers,
+    ) -> BoxFuture<'_, Result<SwitchResult, CommandError>> {
         Box::pin(async move {
-            let decided = self.exclusively(move |this| Box::pin(async move { this.decide(&operator, to, &terms).await }));
+            let decided = self.exclusively(move |this| {
+                Box::pin(async move { this.decide(&operator, to, &terms).await })
+            });
             let decision = decided.await?;
             self.pause_ended().await?;
-            let pause_ms = decision.as_ref().and_then(|it| it.paused_at).map(|at| at.elapsed().as_millis() as u64);
+            let pause_ms = decision
+                .as_ref()
+                .and_then(|it| it.paused_at)
+                .map(|at| at.elapsed().as_millis() as u64);
             let switched = self.record().is_some_and(|it| it.stage.in_charge() == to);
             // The count follows the new stage.
-            while switched && pause_ms.is_some() && self.progress.lock().moved.is_none() && self.requests.lock().is_some() {
+            while switched
+                && pause_ms.is_some()
+                && self.progress.lock().moved.is_none()
+                && self.requests.lock().is_some()
+            {
                 sleep(Duration::from_millis(5)).await;
             }
-            let messages = self.progress.lock().moved.filter(|_| switched && pause_ms.is_some()).unwrap_or(0);
+            let messages =
+                self.progress.lock().moved.filter(|_| switched && pause_ms.is_some()).unwrap_or(0);
             Ok(SwitchResult { switched, check: decision.map(|it| it.check), pause_ms, messages })
         })
     }
@@ -306,10 +355,15 @@ impl Coordinator {
     #[inline(never)]
     pub fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
         Box::pin(async move {
-            if self.current().and_then(|it| self.broker.renewed_secrets(&self.key, &it.stored)).is_none() {
+            if self
+                .current()
+                .and_then(|it| self.broker.renewed_secrets(&self.key, &it.stored))
+                .is_none()
+            {
                 return Ok(());
             }
-            self.exclusively(|this| Box::pin(this.broker.renew_secrets(|key| *key == this.key))).await
+            self.exclusively(|this| Box::pin(this.broker.renew_secrets(|key| *key == this.key)))
+                .await
         })
     }
 
@@ -317,21 +371,34 @@ impl Coordinator {
     async fn work(&self, stop: &watch::Receiver<bool>) -> Result<(), CommandError> {
         let Some(record) = self.record() else { return Ok(()) };
         if let Some(finished_ms) = record.finished_ms {
-            if record.address.from.is_empty() || self.broker.environment().now_ms() < finished_ms + CHECKED_FOR_MS {
+            if record.address.from.is_empty()
+                || self.broker.environment().now_ms() < finished_ms + CHECKED_FOR_MS
+            {
                 return Ok(());
             }
-            return record.without_passwords().store(&self.broker, &self.broker.operator().await?).await;
+            return record
+                .without_passwords()
+                .store(&self.broker, &self.broker.operator().await?)
+                .await;
         }
         let (at, operator) = (record.stage.in_charge(), self.broker.operator().await?);
         // A restored copy may end a pause in which nothing has moved.
-        let live = if matches!(record.stage, Stage::Holding { .. }) { self.latest(&operator) } else { self.live(&operator) }?;
+        let live = if matches!(record.stage, Stage::Holding { .. }) {
+            self.latest(&operator)
+        } else {
+            self.live(&operator)
+        }?;
         let counted = self.progress.lock().counted.take();
         let moved = end_pause(&live, &record.stage, counted, stop).await;
         if record.stage.reached().is_none() {
             let mut progress = self.progress.lock();
-            (progress.moved, progress.error) = (moved.or(Some(0)), progress.error.take().filter(|_| moved.is_none()));
+            (progress.moved, progress.error) =
+                (moved.or(Some(0)), progress.error.take().filter(|_| moved.is_none()));
         }
-        if moved.is_some() && (at == Side::Here || record.is_rolled_back) && !record.is_paused(&self.broker) {
+        if moved.is_some()
+            && (at == Side::Here || record.is_rolled_back)
+            && !record.is_paused(&self.broker)
+        {
             keep_moving(&live, at.other(), stop).await;
         }
         Ok(())

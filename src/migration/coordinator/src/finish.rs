@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::cutover::{FinishMigrationResult, SwitchBrokers};
-use isthmus_api::migrations::{MoveKind, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem};
+use isthmus_api::migrations::{
+    MoveKind, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
+};
 use isthmus_bridge::old_broker::Alignment;
 use isthmus_broker::Client;
 use isthmus_model::CommandError;
@@ -60,7 +62,11 @@ async fn answer(live: &Live<'_>) -> (SwitchOff, bool) {
     let observed = async {
         // A client that has just left is then noticed by its messages.
         let clients = live.clients_of_old().await?;
-        Ok::<_, String>((clients, live.observe(Side::Old, Alignment::Skip).await?, live.old.vhosts().await?))
+        Ok::<_, String>((
+            clients,
+            live.observe(Side::Old, Alignment::Skip).await?,
+            live.old.vhosts().await?,
+        ))
     };
     let (clients, snapshot) = match observed.await {
         Ok((clients, snapshot, vhosts)) => {
@@ -75,7 +81,8 @@ async fn answer(live: &Live<'_>) -> (SwitchOff, bool) {
     };
     let draining = is_serving && is_draining(&snapshot);
     let filled = snapshot.backlogs.iter().filter(|it| left(it) > 0);
-    let in_charge = (!is_serving).then(|| "it is in charge; `isthmus migrate cutover` ends that".to_owned());
+    let in_charge =
+        (!is_serving).then(|| "it is in charge; `isthmus migrate cutover` ends that".to_owned());
     let others = in_charge.into_iter().chain(snapshot.unprepared).chain(live.manual_moves());
     answer.blockers.extend(items(Check::Moves, others.collect()));
     answer.blockers.extend(items(Check::Clients, clients));
@@ -90,7 +97,8 @@ async fn answer(live: &Live<'_>) -> (SwitchOff, bool) {
     answer.unchecked.extend(items(Check::Clients, vec![occasional]));
     answer.unchecked.extend(items(Check::Backlogs, snapshot.unchecked));
     let has_streams = snapshot.backlogs.iter().any(|it| it.role == Role::Copied);
-    let streams = (has_streams && !record.is_running()).then(|| "messages added to streams after the finish".to_owned());
+    let streams = (has_streams && !record.is_running())
+        .then(|| "messages added to streams after the finish".to_owned());
     answer.unchecked.extend(items(Check::Backlogs, Vec::from_iter(streams)));
     if answer.blockers.is_empty() {
         answer.answer = SwitchOffAnswer::Yes;
@@ -170,7 +178,8 @@ impl Coordinator {
                     checked = Some(record.stage);
                 } else {
                     if record.stage.reached() != Some(Side::Here) {
-                        let cutover = self.switch(switching, Side::Here, SwitchBrokers::default()).await?;
+                        let cutover =
+                            self.switch(switching, Side::Here, SwitchBrokers::default()).await?;
                         if !result.cutover.insert(cutover).switched {
                             return Ok(result);
                         }
@@ -184,7 +193,10 @@ impl Coordinator {
                 }
             }
             if !result.draining {
-                self.exclusively(move |this| Box::pin(async move { this.end(&operator, checked).await })).await?;
+                self.exclusively(move |this| {
+                    Box::pin(async move { this.end(&operator, checked).await })
+                })
+                .await?;
                 result.finished = true;
             }
             Ok(result)

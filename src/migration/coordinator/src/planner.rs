@@ -108,15 +108,23 @@ pub(crate) fn plan(snapshot: &Snapshot, from: Side, terms: &SwitchBrokers) -> Pl
         Role::Copied => false,
         Role::Later | Role::Timed | Role::Subscribed => true,
     };
-    let mut filled = Vec::from_iter(all.iter().filter(|it| it.messages > 0 && it.role != Role::Copied));
+    let mut filled =
+        Vec::from_iter(all.iter().filter(|it| it.messages > 0 && it.role != Role::Copied));
     filled.sort_by_key(|it| Reverse(it.messages));
     let (later, first): (Vec<&Backlog>, Vec<&Backlog>) = filled.iter().partition(|it| is_later(it));
     let streams = Vec::from_iter(all.iter().filter(|it| it.kind == MoveKind::Stream));
-    let pause_seconds = estimate(all.len(), &first, !streams.is_empty()).as_secs_f64().ceil() as u64;
+    let pause_seconds =
+        estimate(all.len(), &first, !streams.is_empty()).as_secs_f64().ceil() as u64;
     let limit = terms.max_pause_seconds.unwrap_or(PAUSE_SECONDS_MAX);
     let too_long = (pause_seconds > limit).then(|| {
-        let largest = first.iter().take(LARGEST_MAX).map(|it| format!("; {} has {} messages", it.key, it.messages));
-        format!("clients would wait about {pause_seconds} s, and the limit is {limit} s{}", String::from_iter(largest))
+        let largest = first
+            .iter()
+            .take(LARGEST_MAX)
+            .map(|it| format!("; {} has {} messages", it.key, it.messages));
+        format!(
+            "clients would wait about {pause_seconds} s, and the limit is {limit} s{}",
+            String::from_iter(largest)
+        )
     });
     let renumbered = streams.iter().map(|it| {
         format!(
@@ -131,7 +139,10 @@ pub(crate) fn plan(snapshot: &Snapshot, from: Side, terms: &SwitchBrokers) -> Pl
         (ObstacleKind::Client, snapshot.direct_clients.clone()),
         (ObstacleKind::Login, snapshot.refusals.clone()),
         (ObstacleKind::Drift, snapshot.drift.clone()),
-        (ObstacleKind::Busy, filled.iter().filter(|it| it.must_be_empty()).map(|it| why_busy(it)).collect()),
+        (
+            ObstacleKind::Busy,
+            filled.iter().filter(|it| it.must_be_empty()).map(|it| why_busy(it)).collect(),
+        ),
         (ObstacleKind::Pause, Vec::from_iter(too_long)),
         (ObstacleKind::Loss, snapshot.immovable.iter().cloned().chain(renumbered).collect()),
         (ObstacleKind::Setup, snapshot.unprepared.iter().cloned().chain(unknown).collect()),
@@ -140,7 +151,8 @@ pub(crate) fn plan(snapshot: &Snapshot, from: Side, terms: &SwitchBrokers) -> Pl
         let advice = advice(kind, from);
         shortened(texts).map(move |text| Obstacle { kind, text, advice: advice.to_owned() })
     });
-    let (accepted, obstacles): (Vec<_>, Vec<_>) = obstacles.partition(|it| is_accepted(it.kind, terms));
+    let (accepted, obstacles): (Vec<_>, Vec<_>) =
+        obstacles.partition(|it| is_accepted(it.kind, terms));
     let shown = filled.iter().take(LISTED_MAX).map(|it| cutover::Backlog {
         vhost: it.key.vhost.clone(),
         name: it.key.name.clone(),
@@ -189,11 +201,13 @@ mod tests {
 
     #[test]
     fn only_ordered_backlogs_lengthen_the_pause() {
-        let of = |role| Snapshot { backlogs: vec![backlog("q", role, 500_000)], ..Snapshot::default() };
+        let of =
+            |role| Snapshot { backlogs: vec![backlog("q", role, 500_000)], ..Snapshot::default() };
         let terms = SwitchBrokers::default();
         assert_eq!(obstacles(&of(Role::Ordered), &terms), [ObstacleKind::Pause]);
         assert_eq!(obstacles(&of(Role::Later), &terms), []);
-        let named = |name: &str| SwitchBrokers { later: vec![name.into()], ..SwitchBrokers::default() };
+        let named =
+            |name: &str| SwitchBrokers { later: vec![name.into()], ..SwitchBrokers::default() };
         assert_eq!(plan(&of(Role::Ordered), Side::Old, &named("q")).later.len(), 1);
         assert_eq!(obstacles(&of(Role::Ordered), &named("q")), []);
         assert_eq!(obstacles(&of(Role::Later), &named("misspelt")), [ObstacleKind::Setup]);
@@ -213,6 +227,9 @@ mod tests {
         let forced = SwitchBrokers { force: true, ..SwitchBrokers::default() };
         assert_eq!(obstacles(&snapshot, &SwitchBrokers::default()).len(), 5);
         assert_eq!(obstacles(&snapshot, &forced), [ObstacleKind::Client, ObstacleKind::Loss]);
-        assert_eq!(obstacles(&snapshot, &SwitchBrokers { accept_loss: true, ..forced }), [ObstacleKind::Client]);
+        assert_eq!(
+            obstacles(&snapshot, &SwitchBrokers { accept_loss: true, ..forced }),
+            [ObstacleKind::Client]
+        );
     }
 }

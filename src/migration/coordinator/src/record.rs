@@ -60,7 +60,11 @@ impl Record {
         serde_json::from_value(convert::object(&broker.open_secrets(&key(), stored))).ok()
     }
 
-    pub(crate) async fn store(&self, broker: &Broker, operator: &Client) -> Result<(), CommandError> {
+    pub(crate) async fn store(
+        &self,
+        broker: &Broker,
+        operator: &Client,
+    ) -> Result<(), CommandError> {
         let Ok(Json::Object(fields)) = serde_json::to_value(self) else {
             return Err(CommandError::Invalid("the migration cannot be stored".to_owned()));
         };
@@ -68,7 +72,8 @@ impl Record {
     }
 
     pub(crate) fn without_passwords(&self) -> Record {
-        let address = Address { from: Vec::new(), management: String::new(), ..self.address.clone() };
+        let address =
+            Address { from: Vec::new(), management: String::new(), ..self.address.clone() };
         Record { address, ..self.clone() }
     }
 

@@ -2,7 +2,9 @@
 
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_api::migrations::MoveKind;
-use isthmus_api::migrations::cutover::{MigrationPreview, MigrationStatus, RelayProtocol, RelayRoute, StartMigration};
+use isthmus_api::migrations::cutover::{
+    MigrationPreview, MigrationStatus, RelayProtocol, RelayRoute, StartMigration,
+};
 use isthmus_bridge::old_broker::{Address, Alignment, Listeners, OldBroker};
 use isthmus_broker::{Client, RestorePause, User};
 use isthmus_model::CommandError;
@@ -20,7 +22,8 @@ use crate::stage::Stage;
 const NAMED_MAX: usize = 5;
 
 fn listed(texts: &[String]) -> String {
-    let more = texts.len().checked_sub(NAMED_MAX + 1).map(|count| format!("and {} more", count + 1));
+    let more =
+        texts.len().checked_sub(NAMED_MAX + 1).map(|count| format!("and {} more", count + 1));
     Vec::from_iter(texts.iter().take(NAMED_MAX).cloned().chain(more)).join("; ")
 }
 
@@ -29,7 +32,9 @@ impl Coordinator {
     fn describe(&self, user: &dyn User, request: &StartMigration) -> Result<Record, CommandError> {
         self.broker.check_newest_format("a migration")?;
         if request.no_relay && !request.relay.is_empty() {
-            return Err(CommandError::Invalid("--relay and --no-relay exclude each other".to_owned()));
+            return Err(CommandError::Invalid(
+                "--relay and --no-relay exclude each other".to_owned(),
+            ));
         }
         let (address, name) = (Address::of(request)?, Some(user.name().to_string()));
         let new = Record {
@@ -41,7 +46,8 @@ impl Coordinator {
             external_owner: name.filter(|_| !user.is_internal()),
             started_ms: self.broker.environment().now_ms(),
             finished_ms: None,
-            resumed_after: RestorePause::of(&self.broker.settings().borrow()).map(|it| it.backup_ms),
+            resumed_after: RestorePause::of(&self.broker.settings().borrow())
+                .map(|it| it.backup_ms),
             is_rolled_back: false,
             latest: Latest::default(),
         };
@@ -57,19 +63,29 @@ impl Coordinator {
     }
 
     /// Keeps the routes that work. Returns those by which every client appears local.
-    async fn probe_routes(old: &OldBroker, found: &mut Listeners) -> Result<Vec<RelayRoute>, CommandError> {
-        let (connector, routes) = (old.relay_connector().map_err(refused)?, std::mem::take(&mut found.routes));
-        let (probes, mut local) = (join_all(routes.iter().map(|it| probe(&connector, it))).await, Vec::new());
+    async fn probe_routes(
+        old: &OldBroker,
+        found: &mut Listeners,
+    ) -> Result<Vec<RelayRoute>, CommandError> {
+        let (connector, routes) =
+            (old.relay_connector().map_err(refused)?, std::mem::take(&mut found.routes));
+        let (probes, mut local) =
+            (join_all(routes.iter().map(|it| probe(&connector, it))).await, Vec::new());
         let has_working = |kind: &RelayRoute| {
             let mut all = routes.iter().zip(&probes);
-            all.any(|(it, probe)| (it.protocol, it.tls) == (kind.protocol, kind.tls) && probe.is_ok())
+            all.any(|(it, probe)| {
+                (it.protocol, it.tls) == (kind.protocol, kind.tls) && probe.is_ok()
+            })
         };
         for (route, probe) in routes.iter().zip(&probes) {
             let RelayRoute { protocol, host, port, .. } = route;
             match probe {
                 Ok(probe) if probe.is_loopback => local.push(route.clone()),
                 Err(problem) if !has_working(route) => {
-                    let text = format!("{} clients cannot be relayed to {host}:{port}: {problem}", protocol.name());
+                    let text = format!(
+                        "{} clients cannot be relayed to {host}:{port}: {problem}",
+                        protocol.name()
+                    );
                     // Its clients would be sent on in plain text, or be locked out.
                     if route.tls { &mut found.unrelayable } else { &mut found.warnings }.push(text);
                     continue;
@@ -89,11 +105,21 @@ impl Coordinator {
         record: &mut Record,
         request: &StartMigration,
     ) -> Result<MigrationPreview, CommandError> {
-        let (old, is_new) = (self.old_broker(record), self.record().is_none_or(|it| !it.is_running()));
+        let (old, is_new) =
+            (self.old_broker(record), self.record().is_none_or(|it| !it.is_running()));
         let vhosts = old.vhosts().await.map_err(CommandError::Invalid)?;
-        let live = Live { coordinator: self, old, operator, record: Mutex::new(record.clone()), owner: None };
-        let snapshot = live.observe(Side::Old, Alignment::Skip).await.map_err(CommandError::Invalid)?;
-        if let Some(problem) = snapshot.unprepared.first().cloned().or(live.manual_moves().filter(|_| is_new)) {
+        let live = Live {
+            coordinator: self,
+            old,
+            operator,
+            record: Mutex::new(record.clone()),
+            owner: None,
+        };
+        let snapshot =
+            live.observe(Side::Old, Alignment::Skip).await.map_err(CommandError::Invalid)?;
+        if let Some(problem) =
+            snapshot.unprepared.first().cloned().or(live.manual_moves().filter(|_| is_new))
+        {
             return Err(refused(problem));
         }
         let listeners = async {
@@ -103,7 +129,8 @@ impl Coordinator {
         let mut found = listeners.await.map_err(CommandError::Invalid)?;
         let local = Self::probe_routes(&live.old, &mut found).await?;
         let is_tls = record.address.origin.starts_with("amqps:");
-        let stream = found.routes.iter().find(|it| it.protocol == RelayProtocol::Stream && it.tls == is_tls);
+        let stream =
+            found.routes.iter().find(|it| it.protocol == RelayProtocol::Stream && it.tls == is_tls);
         record.stream_port = stream.map(|it| it.port);
         if request.no_relay {
             found = Listeners::default();
@@ -122,7 +149,9 @@ impl Coordinator {
         }
         let own = self.relay.own_clients().await;
         if is_new && !own.is_empty() {
-            let each = own.iter().map(|it| format!("{} at {}", it.user.as_deref().unwrap_or("a client"), it.address));
+            let each = own.iter().map(|it| {
+                format!("{} at {}", it.user.as_deref().unwrap_or("a client"), it.address)
+            });
             return Err(refused(format!(
                 "this broker serves clients of its own, which would be sent to the old broker: {}. Stop \
                  them, or move queues by hand with `isthmus migrate move`",
@@ -150,19 +179,29 @@ impl Coordinator {
         operator: &'a Client,
         request: StartMigration,
     ) -> BoxFuture<'a, Result<MigrationPreview, CommandError>> {
-        Box::pin(async move { self.complete(operator, &mut self.describe(user, &request)?, &request).await })
+        Box::pin(async move {
+            self.complete(operator, &mut self.describe(user, &request)?, &request).await
+        })
     }
 
     /// Stores `new`, or its settings in place of those of the running migration.
     async fn begin(&self, operator: &Client, new: Record) -> Result<(), CommandError> {
         if let Some(running) = self.record().filter(|it| it.is_running()) {
             let Record { stage, started_ms, is_rolled_back, latest, .. } = Record::clone(&running);
-            Record { stage, started_ms, is_rolled_back, latest, ..new }.store(&self.broker, operator).await?;
+            Record { stage, started_ms, is_rolled_back, latest, ..new }
+                .store(&self.broker, operator)
+                .await?;
             self.latest(operator)?.old.resume();
             self.progress.lock().error = None;
             return Ok(());
         }
-        let live = Live { coordinator: self, old: self.old_broker(&new), operator, record: Mutex::new(new), owner: None };
+        let live = Live {
+            coordinator: self,
+            old: self.old_broker(&new),
+            operator,
+            record: Mutex::new(new),
+            owner: None,
+        };
         live.old.forget(true).await.map_err(refused)?;
         // This notes what both brokers have, so that the cutover can tell a deletion.
         live.observe(Side::Old, Alignment::Copy).await.map_err(refused)?;
@@ -187,7 +226,10 @@ impl Coordinator {
         Box::pin(async move {
             let mut record = self.describe(user, &request)?;
             self.complete(&operator, &mut record, &request).await?;
-            self.exclusively(move |this| Box::pin(async move { this.begin(&operator, record).await })).await?;
+            self.exclusively(move |this| {
+                Box::pin(async move { this.begin(&operator, record).await })
+            })
+            .await?;
             self.status().ok_or(CommandError::NotLeader)
         })
     }

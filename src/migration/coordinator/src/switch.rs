@@ -53,7 +53,11 @@ async fn await_counts(
 }
 
 /// Does all that can be done while clients work.
-async fn prepare(brokers: &impl Brokers, from: Side, terms: &SwitchBrokers) -> Result<Snapshot, String> {
+async fn prepare(
+    brokers: &impl Brokers,
+    from: Side,
+    terms: &SwitchBrokers,
+) -> Result<Snapshot, String> {
     let mut snapshot = brokers.observe(from, Alignment::Copy).await?;
     if !plan(&snapshot, from, terms).is_only_busy() {
         return Ok(snapshot);
@@ -120,7 +124,8 @@ pub(crate) async fn switch(
     brokers.store(Stage::Holding { at: from }).await?;
     let limit = HOLD_MAX + Duration::from_secs(expected.pause_seconds);
     let now = timeout(limit, settle(brokers, from, &before)).await;
-    let now = now.map_err(|_| format!("the old broker has not answered within {} s", limit.as_secs()))??;
+    let now =
+        now.map_err(|_| format!("the old broker has not answered within {} s", limit.as_secs()))??;
     let Plan { mut check, later } = plan(&now, from, terms);
     if !check.ready {
         brokers.store(Stage::Settled { at: from }).await?;
@@ -128,7 +133,8 @@ pub(crate) async fn switch(
     }
     brokers.store(Stage::Draining { at: from.other(), later }).await?;
     // Logins, users and policies are not read again during the pause.
-    let unseen = Vec::from_iter(expected.accepted.into_iter().filter(|it| !check.accepted.contains(it)));
+    let unseen =
+        Vec::from_iter(expected.accepted.into_iter().filter(|it| !check.accepted.contains(it)));
     check.accepted.extend(unseen);
     Ok(Decision { check, paused_at, counted: Some(now.backlogs) })
 }

@@ -265,7 +265,7 @@ impl Server {
             self.management.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
             let leads = self.broker.inner().leads();
             Arc::clone(&self.bridges).start(&mut self.leader_services, leads.clone());
-        Arc::clone(&self.coordinator).run(&mut self.leader_services, leads.clone());
+            Arc::clone(&self.coordinator).run(&mut self.leader_services, leads.clone());
             crate::queries::start(&self.config, parts, &mut self.leader_services, leads.clone());
             Arc::clone(&self.federation).start(&mut self.leader_services, leads);
             return Ok(Clients::alone());

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use isthmus_api::migrations::cutover::{
-    FinishMigration, FinishMigrationResult, MigrationPreview, MigrationState, MigrationStatus, Obstacle,
-    RelayRoute, StartMigration, SwitchBrokers, SwitchCheck, SwitchResult,
+    FinishMigration, FinishMigrationResult, MigrationPreview, MigrationState, MigrationStatus,
+    Obstacle, RelayRoute, StartMigration, SwitchBrokers, SwitchCheck, SwitchResult,
 };
 
 use super::moves::{option, passwords};
@@ -100,7 +100,8 @@ impl Terms {
     }
 
     fn request(&self, force: bool) -> SwitchBrokers {
-        let (max_pause_seconds, later, accept_loss) = (self.max_pause, self.later.clone(), self.accept_loss);
+        let (max_pause_seconds, later, accept_loss) =
+            (self.max_pause, self.later.clone(), self.accept_loss);
         SwitchBrokers { max_pause_seconds, later, accept_loss, force, ..SwitchBrokers::default() }
     }
 }
@@ -123,7 +124,9 @@ fn routes(all: &[RelayRoute]) -> String {
     text.trim_end().to_owned()
 }
 
-fn announce(MigrationPreview { from, vhosts, queues, relay, warnings }: &MigrationPreview) -> String {
+fn announce(
+    MigrationPreview { from, vhosts, queues, relay, warnings }: &MigrationPreview,
+) -> String {
     let summary = format!("{}: virtual hosts: {vhosts}, queues: {queues}.", printable(from));
     let warnings = warnings.iter().map(|text| format!("Warning: {}", printable(text)));
     [summary, routes(relay)].into_iter().chain(warnings).collect::<Vec<_>>().join("\n")
@@ -157,8 +160,12 @@ pub(super) fn start(broker: &Broker, args: &StartArgs) -> Result<(), ManageError
     print(broker, &status);
     if !broker.json && status.state == MigrationState::Relaying {
         say(match args.no_relay {
-            true => "Stop the load balancer's traffic, run `isthmus migrate cutover`, and point it at this broker.",
-            false => "Point your applications at this broker in any order, then run `isthmus migrate cutover`.",
+            true => {
+                "Stop the load balancer's traffic, run `isthmus migrate cutover`, and point it at this broker."
+            }
+            false => {
+                "Point your applications at this broker in any order, then run `isthmus migrate cutover`."
+            }
         });
     }
     Ok(())
@@ -172,12 +179,16 @@ pub(super) fn print(broker: &Broker, status: &Reply<MigrationStatus>) {
     say(&match status.state {
         MigrationState::Relaying => format!("{from} is in charge. Relayed connections: {relayed}."),
         MigrationState::CuttingOver => format!("Cutting over from {from}. Clients are waiting."),
-        MigrationState::Serving => format!("This broker has taken over from {from}, and serves the clients."),
+        MigrationState::Serving => {
+            format!("This broker has taken over from {from}, and serves the clients.")
+        }
         MigrationState::RollingBack => format!("Rolling back to {from}. Clients are waiting."),
         MigrationState::Finished => format!("The migration from {from} is finished."),
     });
     if status.paused {
-        say("It is paused after a restore, and moves no messages. `isthmus migrate start` resumes it.");
+        say(
+            "It is paused after a restore, and moves no messages. `isthmus migrate start` resumes it.",
+        );
     }
     if let Some(count) = status.remaining {
         let place = if status.rolled_back { "this broker" } else { "the old broker" };
@@ -222,17 +233,28 @@ fn ask_check(broker: &Broker, request: &SwitchBrokers) -> Result<Reply<SwitchChe
 }
 
 /// What `status` adds to the state.
-pub(super) fn print_next_step(broker: &Broker, status: &MigrationStatus) -> Result<(), ManageError> {
+pub(super) fn print_next_step(
+    broker: &Broker,
+    status: &MigrationStatus,
+) -> Result<(), ManageError> {
     match status.state {
-        MigrationState::Relaying if !status.paused => match ask_check(broker, &SwitchBrokers::default()) {
-            Ok(check) => print_check(&check, "cutover"),
-            Err(ManageError::Api(ApiError::Refused { status: 400 | 401 | 403, reason, .. })) => {
-                say(&format!("Would a cutover work now? unknown: {}", printable(&reason)));
+        MigrationState::Relaying if !status.paused => {
+            match ask_check(broker, &SwitchBrokers::default()) {
+                Ok(check) => print_check(&check, "cutover"),
+                Err(ManageError::Api(ApiError::Refused {
+                    status: 400 | 401 | 403,
+                    reason,
+                    ..
+                })) => {
+                    say(&format!("Would a cutover work now? unknown: {}", printable(&reason)));
+                }
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
-        },
+        }
         MigrationState::Serving => {
-            say("`isthmus migrate finish` ends the migration, and `isthmus migrate rollback --all` reverses it.");
+            say(
+                "`isthmus migrate finish` ends the migration, and `isthmus migrate rollback --all` reverses it.",
+            );
         }
         MigrationState::Finished if !status.rolled_back => {
             say("`isthmus migrate status --switch-off` checks the whole old broker.");
@@ -247,12 +269,17 @@ fn print_result(result: &SwitchResult, what: &str) {
     match (&result.check, result.switched) {
         (Some(check), false) => {
             print_check(check, what);
-            waited.iter().for_each(|time| say(&format!("Clients were disconnected, and waited {time}.")));
+            waited
+                .iter()
+                .for_each(|time| say(&format!("Clients were disconnected, and waited {time}.")));
         }
         (Some(check), true) => {
             say_obstacles("Accepted", &check.accepted, false);
-            let (time, moved, later) = (waited.unwrap_or_default(), result.messages, check.messages_later);
-            say(&format!("Clients waited {time}, for {moved} messages. {later} more follow afterwards."));
+            let (time, moved, later) =
+                (waited.unwrap_or_default(), result.messages, check.messages_later);
+            say(&format!(
+                "Clients waited {time}, for {moved} messages. {later} more follow afterwards."
+            ));
         }
         (None, _) => {}
     }
@@ -263,7 +290,9 @@ fn await_failover(broker: &Broker) -> Option<MigrationState> {
     let deadline = Instant::now() + FAILOVER_PATIENCE;
     let wait = || loop {
         let state = latest(broker).ok().flatten().map(|it| it.state);
-        if matches!(state, Some(MigrationState::Relaying | MigrationState::Serving)) || Instant::now() >= deadline {
+        if matches!(state, Some(MigrationState::Relaying | MigrationState::Serving))
+            || Instant::now() >= deadline
+        {
             return state;
         }
         std::thread::sleep(Duration::from_millis(500));
@@ -271,15 +300,24 @@ fn await_failover(broker: &Broker) -> Option<MigrationState> {
     progress::during("waiting for the next leader", wait)
 }
 
-fn switch(broker: &Broker, request: &SwitchBrokers, dry_run: bool, goal: MigrationState) -> Result<(), ManageError> {
+fn switch(
+    broker: &Broker,
+    request: &SwitchBrokers,
+    dry_run: bool,
+    goal: MigrationState,
+) -> Result<(), ManageError> {
     let (what, done) = match goal {
-        MigrationState::Serving => ("cutover", "This broker is in charge. `isthmus migrate finish` ends the migration."),
+        MigrationState::Serving => {
+            ("cutover", "This broker is in charge. `isthmus migrate finish` ends the migration.")
+        }
         _ => (
             "rollback",
             "The old broker is in charge. To stay there, point your applications at it, and run `isthmus migrate finish`.",
         ),
     };
-    let refused = || ManageError::Usage(format!("the {what} is refused, and the same broker stays in charge"));
+    let refused = || {
+        ManageError::Usage(format!("the {what} is refused, and the same broker stays in charge"))
+    };
     // It also shows that the broker can be reached, so that a later failure is one of the switch.
     let state = latest(broker)?.map(|it| it.state);
     if dry_run {
@@ -287,25 +325,39 @@ fn switch(broker: &Broker, request: &SwitchBrokers, dry_run: bool, goal: Migrati
             return Err(ManageError::Usage(format!("there is nothing to check: {done}")));
         }
         let check = ask_check(broker, request)?;
-        if broker.json { say(&format!("{:#}", check.json)) } else { print_check(&check, what) }
+        if broker.json {
+            say(&format!("{:#}", check.json))
+        } else {
+            print_check(&check, what)
+        }
         return if check.ready { Ok(()) } else { Err(refused()) };
     }
     let post = || broker.post_for::<SwitchResult>(&format!("{PATH}/{what}"), request);
     let result = match progress::during("switching the brokers", post) {
         Ok(result) => result,
-        Err(error @ ManageError::Api(ApiError::Refused { status: ..500, .. })) => return Err(error),
+        Err(error @ ManageError::Api(ApiError::Refused { status: ..500, .. })) => {
+            return Err(error);
+        }
         Err(error) => {
             complain(&printable(&format!("The {what} was interrupted: {error}")));
             return match await_failover(broker) {
                 Some(state) if state == goal => {
                     let result = SwitchResult { switched: true, ..SwitchResult::default() };
-                    say(&if broker.json { format!("{:#}", serde_json::json!(result)) } else { done.to_owned() });
+                    say(&if broker.json {
+                        format!("{:#}", serde_json::json!(result))
+                    } else {
+                        done.to_owned()
+                    });
                     Ok(())
                 }
-                Some(MigrationState::Relaying | MigrationState::Serving) => Err(ManageError::Usage(
-                    "the same broker stays in charge; run the command again".to_owned(),
+                Some(MigrationState::Relaying | MigrationState::Serving) => {
+                    Err(ManageError::Usage(
+                        "the same broker stays in charge; run the command again".to_owned(),
+                    ))
+                }
+                _ => Err(ManageError::Usage(
+                    "`isthmus migrate status` shows which broker is in charge".to_owned(),
                 )),
-                _ => Err(ManageError::Usage("`isthmus migrate status` shows which broker is in charge".to_owned())),
             };
         }
     };

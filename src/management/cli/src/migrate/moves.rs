@@ -331,7 +331,8 @@ pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), Mana
         return cutover::roll_back(broker, &args.terms, args.force);
     }
     if args.terms.is_given() {
-        let text = "--max-pause, --later, --accept-loss and --dry-run need --all and a running migration";
+        let text =
+            "--max-pause, --later, --accept-loss and --dry-run need --all and a running migration";
         return Err(ManageError::Usage(text.to_owned()));
     }
     args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)

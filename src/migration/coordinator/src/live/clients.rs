@@ -12,10 +12,15 @@ use isthmus_relay::{Relay, RelayedLogin};
 const CLOSED_WITHIN: Duration = Duration::from_millis(300);
 
 /// The connections that the relay cannot account for.
-async fn unrelayed(old: &OldBroker, relay: &Relay, with_names: bool) -> Result<Vec<OldConnection>, String> {
+async fn unrelayed(
+    old: &OldBroker,
+    relay: &Relay,
+    with_names: bool,
+) -> Result<Vec<OldConnection>, String> {
     let open_before = relay.open_connections();
     let (mut listed, sockets) = (old.connections(with_names).await?, relay.sockets());
-    let own: HashSet<_> = sockets.iter().map(|it| (it.local.ip().to_canonical(), it.local.port())).collect();
+    let own: HashSet<_> =
+        sockets.iter().map(|it| (it.local.ip().to_canonical(), it.local.port())).collect();
     let (count, open) = (listed.len(), open_before.max(relay.open_connections()));
     listed.retain(|it| it.address.is_none_or(|at| !own.contains(&(at.ip(), at.port()))));
     // Address translation hides which connections are relayed, but not how many.
@@ -34,7 +39,10 @@ pub(super) async fn direct(old: &OldBroker, relay: &Relay) -> Result<Vec<String>
     Ok(unrelayed(old, relay, true).await?.into_iter().map(|it| it.text).collect())
 }
 
-async fn check_use(login: &RelayedLogin, QueueUse { queue, consumes, .. }: &QueueUse) -> Result<(), CommandError> {
+async fn check_use(
+    login: &RelayedLogin,
+    QueueUse { queue, consumes, .. }: &QueueUse,
+) -> Result<(), CommandError> {
     let Ok(user) = &login.here else { return Ok(()) };
     let mut access = user.enter(&login.vhost.as_str().into()).await?;
     match consumes {
@@ -49,7 +57,10 @@ pub(super) async fn refusals(logins: &[RelayedLogin], uses: &[QueueUse]) -> Vec<
     for login in logins {
         let RelayedLogin { protocol, user, vhost, here, .. } = login;
         if let Err(reason) = here {
-            all.insert(format!("user '{user}' ({}, vhost '{vhost}') could not log in here: {reason}", protocol.name()));
+            all.insert(format!(
+                "user '{user}' ({}, vhost '{vhost}') could not log in here: {reason}",
+                protocol.name()
+            ));
         }
         for each in uses.iter().filter(|it| it.user == *user) {
             if let Err(error) = check_use(login, each).await {

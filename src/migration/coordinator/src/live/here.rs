@@ -35,13 +35,27 @@ fn read(leader: &Leader<'_>, QueueEntry { id, def }: QueueEntry) -> Option<Local
     let (options, (_, stats)) = (dispatcher.queue_options(id)?, dispatcher.stats_of(&[id]).pop()?);
     let counters = stats.counters;
     let uses = Use {
-        dead_letters_to: options.dead_letter_exchange.clone().map(|it| (it, options.dead_letter_routing_key.clone())),
+        dead_letters_to: options
+            .dead_letter_exchange
+            .clone()
+            .map(|it| (it, options.dead_letter_routing_key.clone())),
         has_ttl: options.message_ttl_ms.is_some(),
         has_consumers: dispatcher.receivers_of(id)?.consumers > 0,
-        was_read: counters.delivered + counters.delivered_settled + counters.fetched + counters.fetched_settled > 0,
+        was_read: counters.delivered
+            + counters.delivered_settled
+            + counters.fetched
+            + counters.fetched_settled
+            > 0,
     };
     let next = dispatcher.next_sequence(id).unwrap_or(0);
-    Some(Local { def, stats, uses, is_held: dispatcher.clients().is_held(id), forwards: dispatcher.forwards(id), next })
+    Some(Local {
+        def,
+        stats,
+        uses,
+        is_held: dispatcher.clients().is_held(id),
+        forwards: dispatcher.forwards(id),
+        next,
+    })
 }
 
 impl Local {
@@ -53,7 +67,9 @@ impl Local {
     fn why_immovable(&self, class: Option<Internal>) -> Option<String> {
         let outlives_client = !self.def.auto_delete && self.def.lifetime == Lifetime::Durable;
         let what = match class {
-            Some(Internal::MqttSession | Internal::MqttShared) if self.is_held => "the MQTT session in queue",
+            Some(Internal::MqttSession | Internal::MqttShared) if self.is_held => {
+                "the MQTT session in queue"
+            }
             Some(class) if class.is_jms_subscription() && outlives_client => {
                 "the subscription that the old broker lacks, in queue"
             }
@@ -80,20 +96,31 @@ impl Live<'_> {
     }
 
     /// The state of those of `queues` that still exist, by name.
-    pub(super) async fn locals(&self, queues: Vec<&QueueEntry>) -> Result<BTreeMap<String, Local>, CommandError> {
+    pub(super) async fn locals(
+        &self,
+        queues: Vec<&QueueEntry>,
+    ) -> Result<BTreeMap<String, Local>, CommandError> {
         let mut all = BTreeMap::new();
         for slice in queues.chunks(SLICE) {
             let slice = Vec::from_iter(slice.iter().map(|it| QueueEntry::clone(it)));
-            let found = self.inspect(|leader| Vec::from_iter(slice.into_iter().filter_map(|it| read(leader, it))));
+            let found = self.inspect(|leader| {
+                Vec::from_iter(slice.into_iter().filter_map(|it| read(leader, it)))
+            });
             all.extend(found.await?.into_iter().map(|it| (it.def.name.to_string(), it)));
         }
         Ok(all)
     }
 
     /// The messages of these queues. Their consumers are this broker's bridges, if no client is served.
-    pub(super) async fn count_here(&self, vhost: &str, names: &[&str]) -> Result<Vec<(u64, u32)>, CommandError> {
+    pub(super) async fn count_here(
+        &self,
+        vhost: &str,
+        names: &[&str],
+    ) -> Result<Vec<(u64, u32)>, CommandError> {
         let topology = self.topology().await?;
-        let all = self.locals(names.iter().filter_map(|name| topology.queue(vhost, name).ok()).collect()).await?;
+        let all = self
+            .locals(names.iter().filter_map(|name| topology.queue(vhost, name).ok()).collect())
+            .await?;
         Ok(names.iter().map(|name| (all.get(*name).map_or(0, Local::messages), 0)).collect())
     }
 
@@ -104,31 +131,52 @@ impl Live<'_> {
             let mut streams = topology.queues(vhost).unwrap_or_default();
             streams.retain(|it| it.def.is_stream() && Internal::of(&it.def).is_none());
             let all = self.locals(streams).await?.into_iter();
-            ends.extend(all.map(|(name, it)| (QueueKey { vhost: vhost.to_string(), name }, it.next)));
+            ends.extend(
+                all.map(|(name, it)| (QueueKey { vhost: vhost.to_string(), name }, it.next)),
+            );
         }
         Ok(ends)
     }
 
-    async fn add_queues_here(&self, snapshot: &mut Snapshot, vhost: &str, old: &Contents) -> Result<(), CommandError> {
+    async fn add_queues_here(
+        &self,
+        snapshot: &mut Snapshot,
+        vhost: &str,
+        old: &Contents,
+    ) -> Result<(), CommandError> {
         let topology = self.topology().await?;
         let mut queues = topology.queues(vhost).unwrap_or_default();
-        queues.retain(|it| !matches!(it.def.lifetime, Lifetime::Exclusive(_)) && !old.service_queues.contains(&it.def.name));
+        queues.retain(|it| {
+            !matches!(it.def.lifetime, Lifetime::Exclusive(_))
+                && !old.service_queues.contains(&it.def.name)
+        });
         let (all, subscribed) = (self.locals(queues).await?, old.subscription_queues());
         let uses = all.iter().map(|(name, it)| (name.clone(), it.uses.clone())).collect();
-        let (roles, ends) = (roles(&topology, vhost, &uses), self.record.lock().latest.stream_ends.clone());
+        let (roles, ends) =
+            (roles(&topology, vhost, &uses), self.record.lock().latest.stream_ends.clone());
         for (name, local) in &all {
-            let (key, class) = (QueueKey { vhost: vhost.to_owned(), name: name.clone() }, Internal::guess(&local.def));
+            let (key, class) = (
+                QueueKey { vhost: vhost.to_owned(), name: name.clone() },
+                Internal::guess(&local.def),
+            );
             let (kind, role) = if subscribed.contains(&local.def.name) {
                 (MoveKind::Subscriptions, Role::Subscribed)
             } else if class.is_some() || local.def.auto_delete {
-                snapshot.immovable.extend(local.why_immovable(class).map(|it| format!("{it} in vhost '{vhost}'")));
+                snapshot.immovable.extend(
+                    local.why_immovable(class).map(|it| format!("{it} in vhost '{vhost}'")),
+                );
                 continue;
             } else if local.def.is_stream() {
                 let is_written = local.messages() > 0 && !ends.contains(&(key.clone(), local.next));
-                snapshot.immovable.extend(is_written.then(|| format!("the messages that were published here to stream {key}")));
+                snapshot.immovable.extend(
+                    is_written
+                        .then(|| format!("the messages that were published here to stream {key}")),
+                );
                 continue;
             } else if local.forwards && self.old.address().is_activemq {
-                let text = || format!("composite queue {key}, whose messages ActiveMQ would forward again");
+                let text = || {
+                    format!("composite queue {key}, whose messages ActiveMQ would forward again")
+                };
                 snapshot.immovable.extend((local.messages() > 0).then(text));
                 continue;
             } else {
@@ -150,7 +198,11 @@ impl Live<'_> {
     }
 
     /// Adds what this broker holds outside its queues.
-    async fn add_state_here(&self, snapshot: &mut Snapshot, vhosts: Vec<String>) -> Result<(), CommandError> {
+    async fn add_state_here(
+        &self,
+        snapshot: &mut Snapshot,
+        vhosts: Vec<String>,
+    ) -> Result<(), CommandError> {
         let vhost = vhosts.first().cloned().unwrap_or_default();
         let read = self.inspect(move |leader| {
             let is_moved = |vhost: &str| vhosts.iter().any(|it| it == vhost);
@@ -162,7 +214,9 @@ impl Live<'_> {
             )
         });
         let (prepared, has_retained, messages) = read.await?;
-        snapshot.immovable.extend((prepared > 0).then(|| format!("prepared XA transactions ({prepared})")));
+        snapshot
+            .immovable
+            .extend((prepared > 0).then(|| format!("prepared XA transactions ({prepared})")));
         snapshot.immovable.extend(has_retained.then(|| "retained messages".to_owned()));
         snapshot.backlogs.push(Backlog {
             key: QueueKey { vhost, name: SCHEDULER.to_owned() },
@@ -186,7 +240,8 @@ impl Live<'_> {
             snapshot.drift.extend(old.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));
         }
         // Clients of another virtual host would be relayed to one that does not exist, or to the wrong one.
-        let others = topology.vhosts().into_iter().filter(|it| !vhosts.iter().any(|old| **old == ***it));
+        let others =
+            topology.vhosts().into_iter().filter(|it| !vhosts.iter().any(|old| **old == ***it));
         let used = others.filter(|it| topology.queue_count(it).is_ok_and(|count| count > 0));
         snapshot.drift.extend(used.map(|it| format!("vhost '{it}' exists only here")));
         self.add_state_here(&mut snapshot, vhosts).await.map_err(shown)?;
@@ -200,7 +255,9 @@ impl Live<'_> {
                     )
                 }));
             }
-            snapshot.unchecked.push("whether the old broker accepts the clients' passwords".to_owned());
+            snapshot
+                .unchecked
+                .push("whether the old broker accepts the clients' passwords".to_owned());
         }
         Ok(snapshot)
     }

@@ -72,10 +72,15 @@ impl Brokers for Live<'_> {
         // A request that is refused must not change what the latest switch has left.
         let kept = self.coordinator.record().map(|it| it.latest.clone());
         let is_undecided = matches!(record.stage, Stage::Holding { .. })
-            || matches!(self.record.lock().stage, Stage::Holding { .. }) && record.stage.reached().is_some();
+            || matches!(self.record.lock().stage, Stage::Holding { .. })
+                && record.stage.reached().is_some();
         let latest = kept.filter(|_| is_undecided).unwrap_or_else(|| record.latest.clone());
         Record { latest, ..record.clone() }.store(broker, self.operator).await.map_err(shown)?;
-        tracing::info!(from = record.address.origin, state = record.state().name(), "the migration has a new stage");
+        tracing::info!(
+            from = record.address.origin,
+            state = record.state().name(),
+            "the migration has a new stage"
+        );
         *self.record.lock() = record;
         Ok(())
     }
@@ -96,7 +101,8 @@ impl Brokers for Live<'_> {
     async fn count(&self, at: Side, backlogs: &mut [Backlog]) -> Result<(), String> {
         backlogs.sort_by(|a, b| a.key.cmp(&b.key));
         for own in backlogs.chunk_by_mut(|a, b| a.key.vhost == b.key.vhost) {
-            let (vhost, names) = (&own[0].key.vhost, Vec::from_iter(own.iter().map(|it| &*it.key.name)));
+            let (vhost, names) =
+                (&own[0].key.vhost, Vec::from_iter(own.iter().map(|it| &*it.key.name)));
             let counts = match at {
                 Side::Old => self.old.count(vhost, &names).await?,
                 Side::Here => self.count_here(vhost, &names).await.map_err(shown)?,
@@ -122,7 +128,12 @@ impl Brokers for Live<'_> {
         self.old.forget(false).await
     }
 
-    async fn transfer(&self, from: Side, backlog: &Backlog, stop: watch::Receiver<bool>) -> Result<u64, String> {
+    async fn transfer(
+        &self,
+        from: Side,
+        backlog: &Backlog,
+        stop: watch::Receiver<bool>,
+    ) -> Result<u64, String> {
         let reading = {
             let Record { latest, stream_port, stage, .. } = &*self.record.lock();
             Reading {
@@ -135,7 +146,8 @@ impl Brokers for Live<'_> {
         };
         let Backlog { key, kind, messages, .. } = backlog;
         let (vhost, name) = (key.vhost.as_str(), key.name.as_str());
-        let transfer = Transfer { vhost, name, kind: *kind, from, messages: *messages, reading: &reading };
+        let transfer =
+            Transfer { vhost, name, kind: *kind, from, messages: *messages, reading: &reading };
         self.old.transfer(transfer, stop).await
     }
 

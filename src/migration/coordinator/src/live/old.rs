@@ -43,7 +43,10 @@ impl Live<'_> {
         for queue in contents.queues.iter().filter(|it| it.kind == MoveKind::Queue) {
             let local = here.get(&queue.name).map(|it| it.uses.clone()).unwrap_or_default();
             let has_consumers = local.has_consumers || queue.consumers > 0;
-            uses.insert(queue.name.clone(), Use { has_consumers, was_read: local.was_read || queue.was_read, ..local });
+            uses.insert(
+                queue.name.clone(),
+                Use { has_consumers, was_read: local.was_read || queue.was_read, ..local },
+            );
         }
         let roles = roles(topology, vhost, &uses);
         snapshot.backlogs.extend(contents.queues.iter().map(|queue| Backlog {
@@ -84,9 +87,12 @@ impl Live<'_> {
             let seen = login.and_then(|it| Some(it.here.as_ref().ok()?.name().to_string()));
             let owner = seen.or_else(|| subscriber.user.clone()).or_else(|| self.owner.clone());
             let client = (vhost, subscriber.client_id.as_str());
-            let copied = self.old.copy_subscriptions(client, contents, owner, alignment == Alignment::Check);
+            let copied =
+                self.old.copy_subscriptions(client, contents, owner, alignment == Alignment::Check);
             if let Err(problem) = copied.await {
-                snapshot.unprepared.push(format!("the durable subscriptions of '{}': {problem}", client.1));
+                snapshot
+                    .unprepared
+                    .push(format!("the durable subscriptions of '{}': {problem}", client.1));
             }
         }
     }
@@ -110,10 +116,15 @@ impl Live<'_> {
             let topology = self.topology().await.map_err(shown)?;
             self.add_backlogs(&mut snapshot, (&topology, vhost), &contents).await.map_err(shown)?;
             if alignment != Alignment::Skip {
-                self.copy_subscriptions(&mut snapshot, (vhost, &contents), &logins, alignment).await;
+                self.copy_subscriptions(&mut snapshot, (vhost, &contents), &logins, alignment)
+                    .await;
             }
-            snapshot.drift.extend(contents.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));
-            snapshot.immovable.extend(contents.immovable.iter().map(|it| format!("{it} in vhost '{vhost}'")));
+            snapshot
+                .drift
+                .extend(contents.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));
+            snapshot
+                .immovable
+                .extend(contents.immovable.iter().map(|it| format!("{it} in vhost '{vhost}'")));
             uses.append(&mut contents.uses);
         }
         if !with_clients {
@@ -124,7 +135,9 @@ impl Live<'_> {
         let retained = "retained MQTT messages, which the old broker does not list";
         match logins.iter().any(|it| it.protocol == RelayProtocol::Mqtt) {
             true => snapshot.immovable.push(retained.to_owned()),
-            false => snapshot.unchecked.push(format!("{retained}; no MQTT client has been relayed")),
+            false => {
+                snapshot.unchecked.push(format!("{retained}; no MQTT client has been relayed"))
+            }
         }
         snapshot.unchecked.push(
             "applications that connect only occasionally, such as batch jobs, and the passwords of \
@@ -132,7 +145,8 @@ impl Live<'_> {
                 .to_owned(),
         );
         if self.old.address().is_activemq {
-            let text = "changes to ActiveMQ's configuration, and permissions for topics and unused queues";
+            let text =
+                "changes to ActiveMQ's configuration, and permissions for topics and unused queues";
             snapshot.unchecked.push(text.to_owned());
         }
         Ok(snapshot)

@@ -9,8 +9,18 @@ use isthmus_model::{Destination, ExchangeKind};
 use crate::snapshot::Role;
 
 /// Words by which frameworks and people name the queues of failed messages.
-const DEAD_LETTER_WORDS: [&str; 10] =
-    ["dlq", "dead", "deadletter", "deadletters", "error", "errors", "failed", "parked", "parking", "poison"];
+const DEAD_LETTER_WORDS: [&str; 10] = [
+    "dlq",
+    "dead",
+    "deadletter",
+    "deadletters",
+    "error",
+    "errors",
+    "failed",
+    "parked",
+    "parking",
+    "poison",
+];
 
 /// An exchange and a routing key. Without a key, each message keeps its own.
 pub(super) type Address = (Arc<str>, Option<Arc<str>>);
@@ -39,7 +49,9 @@ fn reached(topology: &Topology, vhost: &str, (exchange, key): &Address) -> BTree
     }
     let (mut queues, mut seen, mut next) = (BTreeSet::new(), BTreeSet::new(), vec![exchange]);
     while let Some(name) = next.pop() {
-        let Some(def) = topology.exchange(vhost, name).ok().filter(|_| seen.insert(name)) else { continue };
+        let Some(def) = topology.exchange(vhost, name).ok().filter(|_| seen.insert(name)) else {
+            continue;
+        };
         for binding in topology.bindings_from(vhost, name).into_iter().flatten() {
             let is_exact = def.kind == ExchangeKind::Direct
                 || def.kind == ExchangeKind::Topic && !binding.routing_key.contains(['*', '#']);
@@ -64,25 +76,36 @@ pub(super) fn roles<'q>(
     vhost: &str,
     queues: &'q BTreeMap<String, Use>,
 ) -> BTreeMap<&'q str, Role> {
-    let addresses: BTreeSet<&Address> = queues.values().filter_map(|it| it.dead_letters_to.as_ref()).collect();
-    let targets: BTreeMap<_, _> = addresses.into_iter().map(|it| (it, reached(topology, vhost, it))).collect();
+    let addresses: BTreeSet<&Address> =
+        queues.values().filter_map(|it| it.dead_letters_to.as_ref()).collect();
+    let targets: BTreeMap<_, _> =
+        addresses.into_iter().map(|it| (it, reached(topology, vhost, it))).collect();
     // A queue whose expired messages nobody reads is a working queue that has lost its consumer.
     let is_retried = |(to, reached): (&&Address, &BTreeSet<Arc<str>>)| {
         let mut known = reached.iter().filter_map(|name| queues.get(&**name));
         to.0.is_empty() && to.1.is_none()
             || known.any(|it| it.has_consumers || it.was_read || it.dead_letters_to.is_some())
     };
-    let retried: BTreeSet<&Address> = targets.iter().filter(|it| is_retried(*it)).map(|it| *it.0).collect();
-    let is_timer = |it: &Use| it.may_be_timer() && it.dead_letters_to.as_ref().is_some_and(|to| retried.contains(to));
-    let failing: BTreeSet<&Address> =
-        queues.values().filter(|it| !is_timer(it)).filter_map(|it| it.dead_letters_to.as_ref()).collect();
-    let dead_letters: BTreeSet<&str> = failing.into_iter().flat_map(|to| &targets[to]).map(|it| &**it).collect();
+    let retried: BTreeSet<&Address> =
+        targets.iter().filter(|it| is_retried(*it)).map(|it| *it.0).collect();
+    let is_timer = |it: &Use| {
+        it.may_be_timer() && it.dead_letters_to.as_ref().is_some_and(|to| retried.contains(to))
+    };
+    let failing: BTreeSet<&Address> = queues
+        .values()
+        .filter(|it| !is_timer(it))
+        .filter_map(|it| it.dead_letters_to.as_ref())
+        .collect();
+    let dead_letters: BTreeSet<&str> =
+        failing.into_iter().flat_map(|to| &targets[to]).map(|it| &**it).collect();
     let exchanges = topology.exchanges(vhost).unwrap_or_default().into_iter();
-    let hashing = exchanges.filter(|it| matches!(it.kind, ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash));
+    let hashing = exchanges
+        .filter(|it| matches!(it.kind, ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash));
     let hashed: BTreeSet<Arc<str>> =
         hashing.flat_map(|it| reached(topology, vhost, &(Arc::clone(&it.name), None))).collect();
     let role = |name: &str, it: &Use| {
-        let keeps_failures = dead_letters.contains(name) && it.dead_letters_to.is_none() || is_named_for_failures(name);
+        let keeps_failures = dead_letters.contains(name) && it.dead_letters_to.is_none()
+            || is_named_for_failures(name);
         match () {
             () if is_timer(it) => Role::Timed,
             () if hashed.contains(name) => Role::Hashed,

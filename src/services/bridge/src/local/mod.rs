@@ -26,7 +26,11 @@ pub(crate) async fn end_session(cx: &Context, vhost: &str, name: &str) -> Result
 }
 
 /// The same for any bridge.
-pub(crate) async fn end_session_of(shared: &Shared, vhost: &str, name: &str) -> Result<(), CommandError> {
+pub(crate) async fn end_session_of(
+    shared: &Shared,
+    vhost: &str,
+    name: &str,
+) -> Result<(), CommandError> {
     let client = format!("{BRIDGE_CLIENT_PREFIX}{name}").into();
     let op = ManageOp::EndSession { vhost: vhost.into(), client };
     match shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await {

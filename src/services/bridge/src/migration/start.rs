@@ -95,10 +95,7 @@ impl Bridges {
 }
 
 impl Acting<'_> {
-    async fn start(
-        self,
-        mut request: StartMoves,
-    ) -> Result<Vec<StartMoveResult>, CommandError> {
+    async fn start(self, mut request: StartMoves) -> Result<Vec<StartMoveResult>, CommandError> {
         let (bridges, vhost) = (self.bridges, self.vhost);
         let shared = &bridges.shared;
         let protocol = prepare(&mut request)?;

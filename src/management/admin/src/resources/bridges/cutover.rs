@@ -31,10 +31,20 @@ pub trait Migration: Send + Sync {
     fn status(&self) -> Option<MigrationStatus>;
 
     /// Checks a request to start a migration, and changes nothing.
-    fn preview<'a>(&'a self, user: &'a dyn User, operator: &'a Client, request: StartMigration) -> Outcome<'a, MigrationPreview>;
+    fn preview<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        request: StartMigration,
+    ) -> Outcome<'a, MigrationPreview>;
 
     /// Starts a migration, or changes its settings.
-    fn start<'a>(&'a self, user: &'a dyn User, operator: Client, request: StartMigration) -> Outcome<'a, MigrationStatus>;
+    fn start<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: Client,
+        request: StartMigration,
+    ) -> Outcome<'a, MigrationStatus>;
 
     /// Whether the broker that is not in charge could take over.
     fn check<'a>(&'a self, operator: &'a Client, terms: SwitchBrokers) -> Outcome<'a, SwitchCheck>;
@@ -46,7 +56,8 @@ pub trait Migration: Send + Sync {
     fn roll_back(&self, operator: Client, terms: SwitchBrokers) -> Outcome<'_, SwitchResult>;
 
     /// Ends the migration, or says why it cannot end yet. A missing cutover needs the second operator.
-    fn finish(&self, operators: [Client; 2], is_forced: bool) -> Outcome<'_, FinishMigrationResult>;
+    fn finish(&self, operators: [Client; 2], is_forced: bool)
+    -> Outcome<'_, FinishMigrationResult>;
 
     /// Whether its old broker can be switched off, if that is still checked.
     fn switch_off<'a>(&'a self, operator: &'a Client) -> BoxFuture<'a, Option<SwitchOff>>;
@@ -144,7 +155,8 @@ pub(super) async fn finish(
 pub(crate) fn finding(api: &Api) -> Option<Finding> {
     let MigrationStatus { state, error, paused, .. } = api.migration().ok()?.status()?;
     let is_pausing = matches!(state, MigrationState::CuttingOver | MigrationState::RollingBack);
-    let error = error.or((paused && is_pausing).then(|| "it is paused after a restore".to_owned()))?;
+    let error =
+        error.or((paused && is_pausing).then(|| "it is paused after a restore".to_owned()))?;
     let (title, advice) = match is_pausing {
         true => (
             "Clients are waiting for a migration that cannot move its backlogs",

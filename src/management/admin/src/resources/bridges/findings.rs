@@ -222,9 +222,7 @@ pub(crate) fn queue_roles(bridges: &[BridgeStatus]) -> Roles {
         Some((bridge.vhost.as_str().into(), bridge.dead_letter_queue.as_deref()?.into()))
     };
     Roles {
-        bridge_sources: (bridges.iter())
-            .filter_map(source_queue)
-            .collect(),
+        bridge_sources: (bridges.iter()).filter_map(source_queue).collect(),
         dead_letter_queues: bridges.iter().filter_map(dead_letter_queue).collect(),
     }
 }

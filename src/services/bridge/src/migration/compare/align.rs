@@ -127,7 +127,8 @@ async fn of_services(
             Id::Queue(name) => {
                 let queue = client.describe_queue(name).await?;
                 let destination = Destination::Queue(Arc::clone(name));
-                let mut bindings = topology.bindings_to(pair.vhost, &destination).into_iter().flatten();
+                let mut bindings =
+                    topology.bindings_to(pair.vhost, &destination).into_iter().flatten();
                 queue.attributes.get(attributes::CREATED).is_some()
                     || queue.arguments.get(CREATED_FOR).is_some()
                     || declares_stream(&queue.arguments)
@@ -162,7 +163,12 @@ fn matters(
 }
 
 /// Stores what is at both brokers now, and before a cutover, what is only here.
-async fn remember(cx: &Context, from: Side, old: &Inventory, here: &Inventory) -> Result<(), CommandError> {
+async fn remember(
+    cx: &Context,
+    from: Side,
+    old: &Inventory,
+    here: &Inventory,
+) -> Result<(), CommandError> {
     let (mut known, client) = Fingerprints::open(&cx.shared.broker, &cx.vhost, SESSION).await?;
     known.keep_only(old.0.keys().chain(here.0.keys()).map(Id::to_string));
     for id in here.0.keys() {
@@ -211,7 +217,8 @@ pub(in crate::migration) async fn align(
     } else if matches!(alignment, Alignment::Check | Alignment::Copy) {
         here::add_settings(&mut here, &cx.shared.broker.settings().borrow(), pair.vhost);
     }
-    let client = cx.client(&Place { vhost: pair.vhost.to_owned(), user: None }).await.map_err(shown)?;
+    let client =
+        cx.client(&Place { vhost: pair.vhost.to_owned(), user: None }).await.map_err(shown)?;
     let mut service_queues = BTreeSet::new();
     if from == Side::Here {
         let only_here = here.0.keys().filter(|id| !old.0.contains_key(*id));
@@ -226,7 +233,11 @@ pub(in crate::migration) async fn align(
         return Ok(Aligned { listed, drift: Vec::new(), service_queues });
     }
     let clients = cx.shared.broker.inspect(|leader| leader.dispatcher().clients().clone()).await;
-    let known = Fingerprints::read(&clients.ok_or_else(|| shown(CommandError::NotLeader))?, &cx.vhost, SESSION);
+    let known = Fingerprints::read(
+        &clients.ok_or_else(|| shown(CommandError::NotLeader))?,
+        &cx.vhost,
+        SESSION,
+    );
     let all = between(&old, &here, |id| known.get(&id.to_string()) == Some(AT_BOTH));
     let is_drift = |it: &&Difference| match it.id.is_declarable() {
         true => matches!(it.how, How::Differs(_)),
@@ -236,7 +247,8 @@ pub(in crate::migration) async fn align(
 
     let (source, target) = if from == Side::Old { (&old, &mut here) } else { (&here, &mut old) };
     let declarable = || all.iter().filter(|it| it.id.is_declarable());
-    let missing = declarable().filter(|it| [How::OnlyAt(from), How::DeletedAt(to)].contains(&it.how));
+    let missing =
+        declarable().filter(|it| [How::OnlyAt(from), How::DeletedAt(to)].contains(&it.how));
     // Bindings go before their queues and exchanges.
     let deleted = declarable().filter(|it| it.how == How::DeletedAt(from)).rev();
     let changes: Vec<&Id> = deleted.chain(missing).map(|it| &it.id).collect();

@@ -182,7 +182,8 @@ pub(super) async fn create(
 
 /// Removes a binding.
 pub(super) async fn unbind(connection: &mut Connection, def: &BindingDef) -> Result<(), Failure> {
-    let (source, key, arguments) = (Name(&def.source), Name(&def.routing_key), Fields(&def.arguments));
+    let (source, key, arguments) =
+        (Name(&def.source), Name(&def.routing_key), Fields(&def.arguments));
     match &def.destination {
         Destination::Queue(name) => {
             connection.run(method::UNBIND, &[TICKET, Name(name), source, key, arguments]).await

@@ -53,8 +53,9 @@ impl Comparison {
             .filter_map(|difference| Some((self.blocks(pair, difference)?, difference)))
             .collect();
         all.sort_by_key(|(blocks, _)| !blocks);
-        let item = |(blocks, difference): &(bool, &Difference)| {
-            DriftItem { text: difference.describe(), blocks: *blocks }
+        let item = |(blocks, difference): &(bool, &Difference)| DriftItem {
+            text: difference.describe(),
+            blocks: *blocks,
         };
         Drift {
             count: all.len(),

@@ -15,8 +15,8 @@ use serde_json::{Map, Value as Json};
 use super::{Alignment, OldBroker, SCHEDULER, Side, TEMPLATE};
 use crate::context::Context;
 use crate::end::Failure;
-use crate::migration::compare::align::{Listed, align};
 use crate::migration::compare::OldConnection as Connection;
+use crate::migration::compare::align::{Listed, align};
 use crate::migration::start::MQTT_SUBSCRIPTIONS;
 use crate::migration::survey::permissions::unable_to_retry;
 use crate::migration::survey::{Management, Survey, activemq, rabbitmq};
@@ -134,7 +134,10 @@ fn typed<T: DeserializeOwned>(items: Vec<Json>) -> Result<Vec<T>, String> {
     serde_json::from_value(items.into()).map_err(|error| format!("unexpected response: {error}"))
 }
 
-pub(super) async fn list<T: DeserializeOwned>(api: &Management<'_>, path: &str) -> Result<Vec<T>, String> {
+pub(super) async fn list<T: DeserializeOwned>(
+    api: &Management<'_>,
+    path: &str,
+) -> Result<Vec<T>, String> {
     typed(rabbitmq::list(api, path).await?)
 }
 
@@ -169,7 +172,9 @@ impl ListedQueue {
         let outlives_client = self.durable && !self.auto_delete;
         let what = match class {
             Some(Internal::MqttSession) if outlives_client => "the MQTT session in queue",
-            Some(Internal::StompSubscription) if outlives_client => "the STOMP subscription in queue",
+            Some(Internal::StompSubscription) if outlives_client => {
+                "the STOMP subscription in queue"
+            }
             _ if messages == 0 || self.auto_delete && consumers > 0 => return None,
             _ => "the temporary or internal queue",
         };
@@ -184,9 +189,15 @@ impl ListedQueue {
     }
 }
 
-async fn add_rabbitmq(all: &mut Contents, cx: &Context, listed: Listed, from: Side) -> Result<(), String> {
+async fn add_rabbitmq(
+    all: &mut Contents,
+    cx: &Context,
+    listed: Listed,
+    from: Side,
+) -> Result<(), String> {
     let mut queues: Vec<ListedQueue> = typed(listed.queues)?;
-    all.streams = queues.iter().filter(|it| it.kind == "stream").map(|it| it.name.clone()).collect();
+    all.streams =
+        queues.iter().filter(|it| it.kind == "stream").map(|it| it.name.clone()).collect();
     if from == Side::Here {
         return Ok(());
     }
@@ -210,7 +221,12 @@ async fn add_rabbitmq(all: &mut Contents, cx: &Context, listed: Listed, from: Si
         });
     }
     for ListedExchange { name, messages_delayed } in typed(listed.exchanges)? {
-        let scheduler = |messages| OldQueue { name, kind: MoveKind::Scheduled, messages, ..OldQueue::default() };
+        let scheduler = |messages| OldQueue {
+            name,
+            kind: MoveKind::Scheduled,
+            messages,
+            ..OldQueue::default()
+        };
         all.queues.extend(messages_delayed.map(scheduler));
     }
     Ok(())
@@ -225,26 +241,43 @@ fn add_activemq(all: &mut Contents, survey: &Survey) -> Result<(), String> {
         let missing = || format!("Jolokia does not report the QueueSize of '{name}'");
         let messages = queue.messages.ok_or_else(missing)?;
         if is_pattern(name) || name.contains(',') {
-            all.immovable.extend((messages > 0).then(|| format!("queue '{name}' (messages: {messages})")));
+            all.immovable
+                .extend((messages > 0).then(|| format!("queue '{name}' (messages: {messages})")));
             continue;
         }
         let consumers = consumers(name);
-        all.queues.push(OldQueue { name: name.clone(), messages, consumers, ..OldQueue::default() });
+        all.queues.push(OldQueue {
+            name: name.clone(),
+            messages,
+            consumers,
+            ..OldQueue::default()
+        });
         for client in survey.clients.get(name).into_iter().flatten() {
             let consumes = client.role == OldClientRole::Consumer;
-            all.uses.extend(client.user.clone().map(|user| QueueUse { user, queue: name.clone(), consumes }));
+            all.uses.extend(client.user.clone().map(|user| QueueUse {
+                user,
+                queue: name.clone(),
+                consumes,
+            }));
         }
     }
     let mut clients = BTreeMap::<&str, Vec<_>>::new();
     survey.subscriptions.iter().for_each(|it| clients.entry(&it.client_id).or_default().push(it));
     for (client_id, own) in clients {
         let messages = own.iter().map(|it| it.messages).sum();
-        if own.iter().any(|it| MQTT_SUBSCRIPTIONS.iter().any(|prefix| it.name.starts_with(prefix))) {
+        if own.iter().any(|it| MQTT_SUBSCRIPTIONS.iter().any(|prefix| it.name.starts_with(prefix)))
+        {
             all.immovable.push(format!("the MQTT session of '{client_id}' (messages: {messages})"));
             continue;
         }
         let (name, kind) = (format!("{}{client_id}", names::CLIENT), MoveKind::Subscriptions);
-        all.queues.push(OldQueue { consumers: consumers(&name), name, kind, messages, ..OldQueue::default() });
+        all.queues.push(OldQueue {
+            consumers: consumers(&name),
+            name,
+            kind,
+            messages,
+            ..OldQueue::default()
+        });
         let user = own.iter().find_map(|it| it.user.clone());
         all.subscribers.push(Subscriber { client_id: client_id.to_owned(), user });
     }
@@ -257,12 +290,18 @@ fn add_activemq(all: &mut Contents, survey: &Survey) -> Result<(), String> {
     Ok(())
 }
 
-async fn rabbitmq_connections(api: &Management<'_>, with_names: bool) -> Result<Vec<OldConnection>, String> {
+async fn rabbitmq_connections(
+    api: &Management<'_>,
+    with_names: bool,
+) -> Result<Vec<OldConnection>, String> {
     // This list is current, while the one with statistics is seconds late.
-    let all: Vec<ListedConnection> = list(api, "connections?disable_stats=true&columns=name,user").await?;
+    let all: Vec<ListedConnection> =
+        list(api, "connections?disable_stats=true&columns=name,user").await?;
     let mut names = BTreeMap::new();
     if with_names {
-        for it in list::<ListedConnection>(api, "connections?columns=name,client_properties").await? {
+        for it in
+            list::<ListedConnection>(api, "connections?columns=name,client_properties").await?
+        {
             let name = it.client_properties["connection_name"].as_str().map(str::to_owned);
             names.extend(name.map(|name| (it.name, name)));
         }
@@ -275,15 +314,22 @@ async fn rabbitmq_connections(api: &Management<'_>, with_names: bool) -> Result<
         }
         let label = label.map(|it| format!(" ({it})")).unwrap_or_default();
         Some(match name.split_once(" -> ") {
-            Some((at, _)) => OldConnection { address: socket_address(at), text: format!("user '{user}' at {at}{label}") },
-            None => OldConnection { address: None, text: format!("a shovel, link or plugin of the old broker{label}") },
+            Some((at, _)) => OldConnection {
+                address: socket_address(at),
+                text: format!("user '{user}' at {at}{label}"),
+            },
+            None => OldConnection {
+                address: None,
+                text: format!("a shovel, link or plugin of the old broker{label}"),
+            },
         })
     };
     Ok(all.into_iter().filter_map(connection).collect())
 }
 
 fn activemq_connections(survey: &Survey) -> Vec<OldConnection> {
-    let active: BTreeSet<&str> = survey.clients.values().flatten().map(|it| it.name.as_str()).collect();
+    let active: BTreeSet<&str> =
+        survey.clients.values().flatten().map(|it| it.name.as_str()).collect();
     let all = survey.connections.values().filter_map(|client| {
         let address = client.address.as_deref().unwrap_or("vm://");
         // Its web console keeps such a connection.
@@ -292,7 +338,10 @@ fn activemq_connections(survey: &Survey) -> Vec<OldConnection> {
         }
         let at = address.split_once("://").map_or(address, |it| it.1);
         let user = client.user.as_ref().map(|it| format!("user '{it}' ")).unwrap_or_default();
-        Some(OldConnection { address: socket_address(at), text: format!("{user}at {at} ({})", client.name) })
+        Some(OldConnection {
+            address: socket_address(at),
+            text: format!("{user}at {at} ({})", client.name),
+        })
     });
     all.collect()
 }
@@ -308,11 +357,14 @@ impl OldBroker {
         }
         self.managed(async |api| {
             let path = "vhosts?columns=name&disable_stats=true";
-            let (user, vhosts) = tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path))?;
+            let (user, vhosts) =
+                tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path))?;
             let is_administrator = match &user["tags"] {
                 Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
                 // Before RabbitMQ 3.9.
-                tags => tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator"),
+                tags => {
+                    tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator")
+                }
             };
             if !is_administrator {
                 return Err("its user needs the tag administrator to see all queues".to_owned());
@@ -343,17 +395,27 @@ impl OldBroker {
         if self.address.is_activemq {
             return Ok(BTreeSet::new());
         }
-        self.managed(async |api| Ok(unable_to_retry(&rabbitmq::list(api, "permissions").await?))).await
+        self.managed(async |api| Ok(unable_to_retry(&rabbitmq::list(api, "permissions").await?)))
+            .await
     }
 
     /// Reads `vhost`, and aligns the definitions of the other broker with those of `from`.
     ///
     /// # Errors
     /// If either broker fails.
-    pub async fn contents(&self, vhost: &str, from: Side, alignment: Alignment) -> Result<Contents, String> {
+    pub async fn contents(
+        &self,
+        vhost: &str,
+        from: Side,
+        alignment: Alignment,
+    ) -> Result<Contents, String> {
         let cx = self.template(vhost).await?;
         let aligned = self.managed(async |api| align(&cx, api, from, alignment).await).await?;
-        let mut all = Contents { drift: aligned.drift, service_queues: aligned.service_queues, ..Contents::default() };
+        let mut all = Contents {
+            drift: aligned.drift,
+            service_queues: aligned.service_queues,
+            ..Contents::default()
+        };
         if let Some(listed) = aligned.listed {
             add_rabbitmq(&mut all, &cx, listed, from).await?;
             return Ok(all);
@@ -363,7 +425,9 @@ impl OldBroker {
             add_activemq(&mut all, &survey)?;
             if let Connection::ActiveMq(mut control) = Connection::open(&cx).await.map_err(shown)? {
                 let prepared = control.prepared_transactions().await.map_err(shown)?;
-                all.immovable.extend((prepared > 0).then(|| format!("prepared XA transactions ({prepared})")));
+                all.immovable.extend(
+                    (prepared > 0).then(|| format!("prepared XA transactions ({prepared})")),
+                );
                 control.close().await.ok();
             }
         }
@@ -382,7 +446,8 @@ impl OldBroker {
         }
         let mut all = Contents::default();
         add_activemq(&mut all, &self.managed(async |api| activemq::survey(api).await).await?)?;
-        let found: BTreeMap<_, _> = all.queues.iter().map(|it| (&*it.name, (it.messages, it.consumers))).collect();
+        let found: BTreeMap<_, _> =
+            all.queues.iter().map(|it| (&*it.name, (it.messages, it.consumers))).collect();
         Ok(names.iter().map(|name| found.get(name).copied().unwrap_or_default()).collect())
     }
 }

@@ -60,7 +60,12 @@ struct Client {
 }
 
 fn routes_at(server: &Uri, (protocols, port, tls): Reported) -> impl Iterator<Item = RelayRoute> {
-    protocols.iter().map(move |it| RelayRoute { protocol: *it, host: server.host.clone(), port, tls })
+    protocols.iter().map(move |it| RelayRoute {
+        protocol: *it,
+        host: server.host.clone(),
+        port,
+        tls,
+    })
 }
 
 fn named_routes(text: &str) -> Result<Vec<RelayRoute>, String> {
@@ -70,7 +75,8 @@ fn named_routes(text: &str) -> Result<Vec<RelayRoute>, String> {
         "a listener (--relay) must begin with amqp(s)://, tcp://, ssl://, mqtt(s)://, stomp(+ssl):// \
          or stream(+ssl)://",
     )?;
-    let uri = Uri::parse_remote(text, *scheme).map_err(|it| format!("a listener (--relay) {it}"))?;
+    let uri =
+        Uri::parse_remote(text, *scheme).map_err(|it| format!("a listener (--relay) {it}"))?;
     if uri.user.is_some() || !uri.path.is_empty() || text.contains('?') {
         return Err("a listener (--relay) has only a scheme, a host and a port".to_owned());
     }
@@ -112,7 +118,8 @@ async fn read_rabbitmq(
     unrelayable: &mut Vec<String>,
 ) -> Result<Vec<Reported>, String> {
     let path = "connections?columns=name,user,auth_mechanism,peer_cert_subject";
-    let (overview, clients) = tokio::try_join!(api.ask("api", "overview", None), list::<Client>(api, path))?;
+    let (overview, clients) =
+        tokio::try_join!(api.ask("api", "overview", None), list::<Client>(api, path))?;
     let overview: Overview = serde_json::from_value(overview).map_err(|it| it.to_string())?;
     if let Some((listed, reached)) = overview.cluster_name.zip(cluster).filter(|it| it.0 != it.1) {
         return Err(other_broker(&format!("its cluster is '{listed}', and not '{reached}'")));
@@ -140,7 +147,10 @@ async fn read_activemq(
     if !activemq::survey(api).await?.has_bridge {
         return Err(other_broker("it does not list the connection to that"));
     }
-    let reads = [("", "TransportConnectors"), ("connector=clientConnectors,connectorName=*", "UpdateClusterClients")];
+    let reads = [
+        ("", "TransportConnectors"),
+        ("connector=clientConnectors,connectorName=*", "UpdateClusterClients"),
+    ];
     let responses = read_all(api, &reads).await?;
     if beans(&responses[1])?.iter().any(|it| it["UpdateClusterClients"] == true) {
         unrelayable.push("updateClusterClients tells clients the old broker's address".to_owned());
@@ -156,12 +166,17 @@ impl OldBroker {
     ///
     /// # Errors
     /// If an address, a login or an option is wrong.
-    pub async fn listeners(&self, vhosts: &[String], named: &[String]) -> Result<Listeners, String> {
+    pub async fn listeners(
+        &self,
+        vhosts: &[String],
+        named: &[String],
+    ) -> Result<Listeners, String> {
         let (mut found, mut reported) = (Listeners::default(), Vec::new());
         for vhost in vhosts {
             self.check_options(vhost)?;
             let opened = OldConnection::open(&self.template(vhost).await?).await;
-            let connection = opened.map_err(|it| format!("vhost '{vhost}': the old broker: {}", it.text))?;
+            let connection =
+                opened.map_err(|it| format!("vhost '{vhost}': the old broker: {}", it.text))?;
             let read = self.managed(async |api| match &connection {
                 OldConnection::RabbitMq(it) => {
                     read_rabbitmq(api, it.cluster_name(), &mut found.unrelayable).await
@@ -180,8 +195,10 @@ impl OldBroker {
         let given = servers.iter().flat_map(|it| routes_at(it, (own, it.port, it.tls)));
         // Behind a port mapping, a reported port can belong to any other program.
         let is_mapped = !servers.iter().any(|uri| reported.iter().any(|it| it.1 == uri.port));
-        let others = servers.iter().flat_map(|uri| reported.iter().flat_map(|it| routes_at(uri, *it)));
-        for (is_trusted, routes) in [(true, Vec::from_iter(given)), (!is_mapped, others.collect())] {
+        let others =
+            servers.iter().flat_map(|uri| reported.iter().flat_map(|it| routes_at(uri, *it)));
+        for (is_trusted, routes) in [(true, Vec::from_iter(given)), (!is_mapped, others.collect())]
+        {
             let known = Vec::from_iter(found.routes.iter().map(|it| (it.protocol, it.tls)));
             for route in routes.into_iter().filter(|it| !known.contains(&(it.protocol, it.tls))) {
                 let warning = format!(
@@ -208,7 +225,10 @@ mod tests {
     #[test]
     fn connectors_are_read_by_their_schemes() {
         let read = |uri| of_activemq(uri).map(|(all, port, tls)| (all[0], all.len(), port, tls));
-        assert_eq!(read("nio+ssl://host:61617?needClientAuth=false"), Some((OpenWire, 1, 61617, true)));
+        assert_eq!(
+            read("nio+ssl://host:61617?needClientAuth=false"),
+            Some((OpenWire, 1, 61617, true))
+        );
         assert_eq!(read("auto+nio://[::1]:5671"), Some((OpenWire, 4, 5671, false)));
         assert_eq!(read("ws://host:61614"), None);
     }
@@ -217,6 +237,10 @@ mod tests {
     fn a_named_listener_has_no_login() {
         let route = RelayRoute { protocol: Stomp, host: "old".into(), port: 61614, tls: true };
         assert_eq!(named_routes("stomp+ssl://old"), Ok(vec![route]));
-        assert!(["mqtt://user@old", "http://old", "old:1883"].iter().all(|it| named_routes(it).is_err()));
+        assert!(
+            ["mqtt://user@old", "http://old", "old:1883"]
+                .iter()
+                .all(|it| named_routes(it).is_err())
+        );
     }
 }

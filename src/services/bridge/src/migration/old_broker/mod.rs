@@ -23,12 +23,12 @@ pub use self::listeners::Listeners;
 use self::transfer::Transfers;
 pub use self::transfer::{Reading, Transfer};
 use super::actions::value;
+use super::bridge_name;
 pub use super::compare::Side;
 pub use super::compare::align::Alignment;
 use super::definitions::{Protocol, add};
 use super::start::{invalid, prepare};
 use super::survey::Management;
-use super::bridge_name;
 use crate::context::Context;
 use crate::definition::migration::{MANAGEMENT, NAME};
 use crate::definition::{AMQP, HTTP, OPENWIRE, Uri};
@@ -185,7 +185,12 @@ pub struct OldBroker {
 
 impl OldBroker {
     /// At this broker, it acts as the administrator `owner`.
-    pub fn new(bridges: Arc<Bridges>, address: Address, owner: &str, is_external: bool) -> OldBroker {
+    pub fn new(
+        bridges: Arc<Bridges>,
+        address: Address,
+        owner: &str,
+        is_external: bool,
+    ) -> OldBroker {
         let owner = (owner.to_owned(), is_external);
         OldBroker { bridges, address, owner, transfers: Transfers::default() }
     }
@@ -208,7 +213,8 @@ impl OldBroker {
     /// If a file that the URI names cannot be read.
     pub fn relay_connector(&self) -> Result<Connector, String> {
         let uri = self.address.servers().next().ok_or("there is no URI")?;
-        let connector = connector_as(&self.bridges.shared.network, Trust::Administrator, &uri, None);
+        let connector =
+            connector_as(&self.bridges.shared.network, Trust::Administrator, &uri, None);
         connector.map_err(|failure| failure.text.to_string())
     }
 
@@ -250,7 +256,8 @@ impl OldBroker {
     /// The context of a move into `vhost` that never runs.
     async fn template(&self, vhost: &str) -> Result<Context, String> {
         let source = if self.address.is_activemq { "src-address" } else { "src-queue" };
-        let keys = self.address.keys(vhost, TEMPLATE, json!({ source: TEMPLATE, "dest-queue": TEMPLATE }));
+        let keys =
+            self.address.keys(vhost, TEMPLATE, json!({ source: TEMPLATE, "dest-queue": TEMPLATE }));
         self.context(&Key::new(vhost, &bridge_name(TEMPLATE, false)), keys).await
     }
 }

@@ -19,9 +19,11 @@ use tracing::Instrument;
 
 use super::{Contents, OldBroker, Side, TEMPLATE};
 use crate::context::Context;
-use crate::definition::migration::{FILTER_PROPERTY, PROTOCOL, ROLLBACK_IDS, STREAM_CONSUMERS, STREAM_PORT};
-use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::Output;
+use crate::definition::migration::{
+    FILTER_PROPERTY, PROTOCOL, ROLLBACK_IDS, STREAM_CONSUMERS, STREAM_PORT,
+};
+use crate::definition::openwire::MESSAGE_IDS;
 use crate::end::Failure;
 use crate::meter::{Meter, State};
 use crate::migration::actions::{Acting, value};
@@ -85,7 +87,11 @@ async fn until_idle(meter: &Meter, stop: &mut watch::Receiver<bool>) {
     }
 }
 
-async fn pump(cx: &Arc<Context>, goal: Goal, mut stop: watch::Receiver<bool>) -> Result<(), Failure> {
+async fn pump(
+    cx: &Arc<Context>,
+    goal: Goal,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), Failure> {
     let (mut goals, (end, mut ended)) = ([goal, Goal::Never], watch::channel(false));
     let source = tokio::select! {
         biased;
@@ -114,7 +120,11 @@ async fn end_sessions(cx: &Context) -> Result<(), CommandError> {
 
 impl OldBroker {
     /// The definition of a bridge forward, with the options that apply to it.
-    fn forward_keys(&self, transfer: &Transfer<'_>, ends: Json) -> Result<Map<String, Json>, String> {
+    fn forward_keys(
+        &self,
+        transfer: &Transfer<'_>,
+        ends: Json,
+    ) -> Result<Map<String, Json>, String> {
         let mut keys = self.address.keys(transfer.vhost, transfer.name, ends);
         for (key, value) in &self.address.options {
             let applies = key != FILTER_PROPERTY || keys.contains_key(STREAM_PORT);
@@ -145,9 +155,14 @@ impl OldBroker {
     /// Fails if the options would not work for a queue of `vhost`.
     pub(super) fn check_options(&self, vhost: &str) -> Result<(), String> {
         let (kind, reading) = (MoveKind::Queue, &Reading::default());
-        let transfer = Transfer { vhost, name: TEMPLATE, kind, from: Side::Old, messages: 0, reading };
+        let transfer =
+            Transfer { vhost, name: TEMPLATE, kind, from: Side::Old, messages: 0, reading };
         let keys = self.forward_keys(&transfer, self.queue_ends(&transfer))?;
-        self.bridges.shared.config.read(vhost, &bridge_name(TEMPLATE, false), &value(keys)).map(drop)
+        self.bridges
+            .shared
+            .config
+            .read(vhost, &bridge_name(TEMPLATE, false), &value(keys))
+            .map(drop)
     }
 
     /// The ends for the subscriptions of `client_id`. Unless it is a `preview`, it creates those that
@@ -165,7 +180,13 @@ impl OldBroker {
             let client = bridges.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
             let request = &StartMoves { owner, preview, is_cutover: true, ..StartMoves::default() };
             let acting = Acting { bridges, user, operator, vhost };
-            let starting = Starting { acting, request, protocol: Protocol::OpenWire, survey: Some(survey), client };
+            let starting = Starting {
+                acting,
+                request,
+                protocol: Protocol::OpenWire,
+                survey: Some(survey),
+                client,
+            };
             starting.subscription_ends(client_id).await
         };
         ends.await.map_err(|error| error.to_string())
@@ -185,9 +206,13 @@ impl OldBroker {
     ) -> Result<(), String> {
         let Some(survey) = &contents.survey else { return Ok(()) };
         let topology = topology(&self.bridges.shared).await.map_err(|error| error.to_string())?;
-        let own = Vec::from_iter(survey.subscriptions.iter().filter(|it| it.client_id == client_id));
+        let own =
+            Vec::from_iter(survey.subscriptions.iter().filter(|it| it.client_id == client_id));
         if let Some(old) = own.iter().find(|it| replaced::is_old_replaced(&topology, vhost, it)) {
-            return Err(format!("'{}' has another topic or selector here; delete it here", old.name));
+            return Err(format!(
+                "'{}' has another topic or selector here; delete it here",
+                old.name
+            ));
         }
         let exists = |old| {
             let mut names = crate::migration::subscribers::queues_of(old).into_iter().flatten();
@@ -212,7 +237,8 @@ impl OldBroker {
         if transfer.from == Side::Old {
             return Ok(forward);
         }
-        let by_clients = (self.address.is_activemq && transfer.reading.has_stomp).then(|| "new".into());
+        let by_clients =
+            (self.address.is_activemq && transfer.reading.has_stomp).then(|| "new".into());
         let ids = forward.get(ROLLBACK_IDS).cloned().or(by_clients);
         let mut keys = reversed_queue(&forward.into(), transfer.name);
         keys.extend(ids.map(|it| (MESSAGE_IDS.to_owned(), it)));
@@ -223,14 +249,20 @@ impl OldBroker {
     ///
     /// # Errors
     /// If the source fails. While the destination fails, it waits; see [`OldBroker::failure`].
-    pub async fn transfer(&self, transfer: Transfer<'_>, stop: watch::Receiver<bool>) -> Result<u64, String> {
+    pub async fn transfer(
+        &self,
+        transfer: Transfer<'_>,
+        stop: watch::Receiver<bool>,
+    ) -> Result<u64, String> {
         let Transfer { vhost, name, kind, from, messages, reading } = transfer;
         let class = if kind == MoveKind::Stream { STREAM } else { "" };
-        let key = Key::new(vhost, &bridge_name(&format!("{TEMPLATE}{class}.{name}"), from == Side::Here));
+        let key =
+            Key::new(vhost, &bridge_name(&format!("{TEMPLATE}{class}.{name}"), from == Side::Here));
         let mut cx = self.context(&key, self.transfer_keys(&transfer).await?).await?;
         // The first connection need not start slowly.
         cx.meter.lock().was_stuck = Some(false);
-        let (meter, halt) = self.transfers.0.lock().entry(key.clone()).or_insert((cx.meter, None)).clone();
+        let (meter, halt) =
+            self.transfers.0.lock().entry(key.clone()).or_insert((cx.meter, None)).clone();
         if let Some(halt) = halt {
             return Err(halt);
         }
@@ -247,8 +279,10 @@ impl OldBroker {
         let result = pump(&cx, goal, stop).instrument(span).await;
         let halt = meter.deliveries.lock().end();
         if let Err(failure) = result {
-            let halt = halt.map(|it| it.at(&failure.text)).or(failure.halts().then(|| failure.clone()));
-            let text = format!("'{name}' in vhost '{vhost}': {}", halt.as_ref().unwrap_or(&failure).text);
+            let halt =
+                halt.map(|it| it.at(&failure.text)).or(failure.halts().then(|| failure.clone()));
+            let text =
+                format!("'{name}' in vhost '{vhost}': {}", halt.as_ref().unwrap_or(&failure).text);
             meter.rest(State::Paused);
             self.transfers.0.lock().insert(key, (meter, halt.map(|_| text.clone())));
             return Err(text);
@@ -283,10 +317,13 @@ impl OldBroker {
         let prefixes = [false, true].map(|is_back| bridge_name(TEMPLATE, is_back));
         for (key, _) in self.bridges.persistent_sessions().await.map_err(shown)?.iter() {
             let Some(name) = key.client.strip_prefix(BRIDGE_CLIENT_PREFIX) else { continue };
-            let rest = prefixes.iter().find_map(|it| name.strip_prefix(it.as_str())).unwrap_or_default();
+            let rest =
+                prefixes.iter().find_map(|it| name.strip_prefix(it.as_str())).unwrap_or_default();
             let is_lasting = name == align::SESSION || rest.starts_with(&format!("{STREAM}."));
             if rest.starts_with('.') || is_end && is_lasting {
-                local::end_session_of(&self.bridges.shared, &key.vhost, name).await.map_err(shown)?;
+                local::end_session_of(&self.bridges.shared, &key.vhost, name)
+                    .await
+                    .map_err(shown)?;
             }
         }
         Ok(())
