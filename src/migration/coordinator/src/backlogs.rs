@@ -152,7 +152,7 @@ pub(crate) async fn keep_moving(brokers: &impl Brokers, from: Side, stop: &watch
     let (mut busy, mut waiting) = (BTreeSet::new(), Vec::<Backlog>::new());
     let (mut pause, mut failure) = (Duration::ZERO, None);
     while !*stop.borrow() {
-        let mut search = pin!(async {
+        let mut search = pin!(async move {
             if stops_within(stop, pause).await {
                 return None;
             }

@@ -62,8 +62,8 @@ pub(super) async fn refusals(logins: &[RelayedLogin], uses: &[QueueUse]) -> Vec<
                 protocol.name()
             ));
         }
-        for each in uses.iter().filter(|it| it.user == *user) {
-            if let Err(error) = check_use(login, each).await {
+        for each in uses {
+            if each.user == *user && let Err(error) = check_use(login, each).await {
                 all.insert(format!("user '{user}' would lack a permission: {error}"));
             }
         }

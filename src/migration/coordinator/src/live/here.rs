@@ -234,7 +234,10 @@ impl Live<'_> {
     pub(super) async fn observe_here(&self, alignment: Alignment) -> Result<Snapshot, String> {
         let (mut snapshot, vhosts) = (Snapshot::default(), self.old.vhosts().await?);
         let topology = self.topology().await.map_err(shown)?;
-        for vhost in vhosts.iter().filter(|it| topology.vhost_names().contains(it.as_str())) {
+        for vhost in &vhosts {
+            if !topology.vhost_names().contains(vhost.as_str()) {
+ continue;
+}
             let old = self.old.contents(vhost, Side::Here, alignment).await?;
             self.add_queues_here(&mut snapshot, vhost, &old).await.map_err(shown)?;
             snapshot.drift.extend(old.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));

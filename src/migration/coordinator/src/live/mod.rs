@@ -100,7 +100,8 @@ impl Brokers for Live<'_> {
 
     async fn count(&self, at: Side, backlogs: &mut [Backlog]) -> Result<(), String> {
         backlogs.sort_by(|a, b| a.key.cmp(&b.key));
-        for own in backlogs.chunk_by_mut(|a, b| a.key.vhost == b.key.vhost) {
+        let by_vhost = Vec::from_iter(backlogs.chunk_by_mut(|a, b| a.key.vhost == b.key.vhost));
+        for own in by_vhost {
             let (vhost, names) =
                 (&own[0].key.vhost, Vec::from_iter(own.iter().map(|it| &*it.key.name)));
             let counts = match at {

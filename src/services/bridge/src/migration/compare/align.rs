@@ -113,13 +113,14 @@ async fn of_services(
     pair: Pair<'_>,
     client: &Client,
     topology: &Topology,
-    ids: impl Iterator<Item = &Id>,
+    ids: Vec<&Id>,
 ) -> Result<BTreeSet<Id>, CommandError> {
     let settings = pair.cx.shared.broker.settings().borrow().clone();
-    let kinds = [SettingKind::Topic, SettingKind::DataStream].into_iter();
-    let keys = kinds.flat_map(|kind| settings.of_kind(kind)).map(|(key, _)| key);
-    let exchanges: BTreeSet<&str> =
-        keys.filter(|key| *key.vhost == *pair.vhost).map(|key| &*key.name).collect();
+    let mut exchanges = BTreeSet::new();
+    for kind in [SettingKind::Topic, SettingKind::DataStream] {
+        let own = settings.of_kind(kind).filter(|(key, _)| *key.vhost == *pair.vhost);
+        exchanges.extend(own.map(|(key, _)| Arc::clone(&key.name)));
+    }
     let mut found = BTreeSet::new();
     for id in ids {
         let is_of_service = match id {
@@ -221,7 +222,7 @@ pub(in crate::migration) async fn align(
         cx.client(&Place { vhost: pair.vhost.to_owned(), user: None }).await.map_err(shown)?;
     let mut service_queues = BTreeSet::new();
     if from == Side::Here {
-        let only_here = here.0.keys().filter(|id| !old.0.contains_key(*id));
+        let only_here = here.0.keys().filter(|id| !old.0.contains_key(*id)).collect();
         let own = of_services(pair, &client, &topology, only_here).await.map_err(shown)?;
         here.0.retain(|id, _| !own.contains(id) && !id.parents().iter().any(|it| own.contains(it)));
         service_queues.extend(own.into_iter().filter_map(|id| match id {

@@ -19,7 +19,7 @@ use crate::migration::compare::OldConnection as Connection;
 use crate::migration::compare::align::{Listed, align};
 use crate::migration::start::MQTT_SUBSCRIPTIONS;
 use crate::migration::survey::permissions::unable_to_retry;
-use crate::migration::survey::{Management, Survey, activemq, rabbitmq};
+use crate::migration::survey::{Management, Survey, rabbitmq};
 use crate::migration::{bridge_name, names};
 
 /// A queue, a stream, the durable subscriptions of a client ID, or a scheduler.
@@ -355,23 +355,17 @@ impl OldBroker {
         if self.address.is_activemq {
             return Ok(vec![self.address.vhost.clone()]);
         }
-        self.managed(async |api| {
-            let path = "vhosts?columns=name&disable_stats=true";
-            let (user, vhosts) =
-                tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path))?;
-            let is_administrator = match &user["tags"] {
-                Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
-                // Before RabbitMQ 3.9.
-                tags => {
-                    tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator")
-                }
-            };
-            if !is_administrator {
-                return Err("its user needs the tag administrator to see all queues".to_owned());
-            }
-            Ok(vhosts.into_iter().map(|it| it.name).collect())
-        })
-        .await
+        let (api, path) = (&self.api()?, "vhosts?columns=name&disable_stats=true");
+        let (user, vhosts) = self.of_api(tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path)))?;
+        let is_administrator = match &user["tags"] {
+            Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
+            // Before RabbitMQ 3.9.
+            tags => tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator"),
+        };
+        if !is_administrator {
+            return Err("the management user needs the tag administrator to see all queues".to_owned());
+        }
+        Ok(vhosts.into_iter().map(|it| it.name).collect())
     }
 
     /// Its connections. RabbitMQ tells those of transfers from others only `with_names`, and only
@@ -380,11 +374,10 @@ impl OldBroker {
     /// # Errors
     /// If its management API fails.
     pub async fn connections(&self, with_names: bool) -> Result<Vec<OldConnection>, String> {
-        self.managed(async |api| match self.address.is_activemq {
-            true => Ok(activemq_connections(&activemq::survey(api).await?)),
-            false => rabbitmq_connections(api, with_names).await,
-        })
-        .await
+        match self.address.is_activemq {
+            true => Ok(activemq_connections(&self.survey().await?)),
+            false => self.of_api(rabbitmq_connections(&self.api()?, with_names).await),
+        }
     }
 
     /// The users of RabbitMQ that could not retry a message which a rollback has returned.
@@ -395,8 +388,7 @@ impl OldBroker {
         if self.address.is_activemq {
             return Ok(BTreeSet::new());
         }
-        self.managed(async |api| Ok(unable_to_retry(&rabbitmq::list(api, "permissions").await?)))
-            .await
+        Ok(unable_to_retry(&self.of_api(rabbitmq::list(&self.api()?, "permissions").await)?))
     }
 
     /// Reads `vhost`, and aligns the definitions of the other broker with those of `from`.
@@ -410,7 +402,7 @@ impl OldBroker {
         alignment: Alignment,
     ) -> Result<Contents, String> {
         let cx = self.template(vhost).await?;
-        let aligned = self.managed(async |api| align(&cx, api, from, alignment).await).await?;
+        let aligned = self.of_api(align(&cx, &self.api()?, from, alignment).await)?;
         let mut all = Contents {
             drift: aligned.drift,
             service_queues: aligned.service_queues,
@@ -420,7 +412,7 @@ impl OldBroker {
             add_rabbitmq(&mut all, &cx, listed, from).await?;
             return Ok(all);
         }
-        let survey = self.managed(async |api| activemq::survey(api).await).await?;
+        let survey = self.survey().await?;
         if from == Side::Old {
             add_activemq(&mut all, &survey)?;
             if let Connection::ActiveMq(mut control) = Connection::open(&cx).await.map_err(shown)? {
@@ -445,7 +437,7 @@ impl OldBroker {
             return Ok(counts.map(|it| it.map_or((0, 0), |it| (it.0.into(), it.1))).collect());
         }
         let mut all = Contents::default();
-        add_activemq(&mut all, &self.managed(async |api| activemq::survey(api).await).await?)?;
+        add_activemq(&mut all, &self.survey().await?)?;
         let found: BTreeMap<_, _> =
             all.queues.iter().map(|it| (&*it.name, (it.messages, it.consumers))).collect();
         Ok(names.iter().map(|name| found.get(name).copied().unwrap_or_default()).collect())

@@ -171,21 +171,19 @@ impl OldBroker {
         vhosts: &[String],
         named: &[String],
     ) -> Result<Listeners, String> {
-        let (mut found, mut reported) = (Listeners::default(), Vec::new());
+        let (api, mut found, mut reported) = (self.api()?, Listeners::default(), Vec::new());
         for vhost in vhosts {
             self.check_options(vhost)?;
             let opened = OldConnection::open(&self.template(vhost).await?).await;
             let connection =
                 opened.map_err(|it| format!("vhost '{vhost}': the old broker: {}", it.text))?;
-            let read = self.managed(async |api| match &connection {
-                OldConnection::RabbitMq(it) => {
-                    read_rabbitmq(api, it.cluster_name(), &mut found.unrelayable).await
-                }
-                OldConnection::ActiveMq(_) => read_activemq(api, &mut found.unrelayable).await,
-            });
-            let read = if *vhost == vhosts[0] { read.await } else { Ok(reported) };
+            let read = match &connection {
+                _ if *vhost != vhosts[0] => Ok(reported),
+                OldConnection::RabbitMq(it) => read_rabbitmq(&api, it.cluster_name(), &mut found.unrelayable).await,
+                OldConnection::ActiveMq(_) => read_activemq(&api, &mut found.unrelayable).await,
+            };
             connection.close().await;
-            reported = read?;
+            reported = self.of_api(read)?;
         }
         for text in named {
             found.routes.extend(named_routes(text)?);

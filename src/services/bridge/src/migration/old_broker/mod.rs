@@ -28,7 +28,7 @@ pub use super::compare::Side;
 pub use super::compare::align::Alignment;
 use super::definitions::{Protocol, add};
 use super::start::{invalid, prepare};
-use super::survey::Management;
+use super::survey::{Management, Survey, activemq};
 use crate::context::Context;
 use crate::definition::migration::{MANAGEMENT, NAME};
 use crate::definition::{AMQP, HTTP, OPENWIRE, Uri};
@@ -178,6 +178,7 @@ impl User for ExternalAdministrator {
 pub struct OldBroker {
     bridges: Arc<Bridges>,
     address: Address,
+    management: Result<Uri, String>,
     /// The administrator who acts here, and whether that is a user of another backend.
     owner: (String, bool),
     transfers: Transfers,
@@ -192,7 +193,8 @@ impl OldBroker {
         is_external: bool,
     ) -> OldBroker {
         let owner = (owner.to_owned(), is_external);
-        OldBroker { bridges, address, owner, transfers: Transfers::default() }
+        let management = Uri::parse_remote(&address.management, HTTP);
+        OldBroker { bridges, address, management, owner, transfers: Transfers::default() }
     }
 
     /// How it is reached.
@@ -232,19 +234,20 @@ impl OldBroker {
         Ok(user)
     }
 
-    /// Runs `request` against the management API, and names that in an error.
-    async fn managed<T>(
-        &self,
-        request: impl AsyncFnOnce(&Management<'_>) -> Result<T, String>,
-    ) -> Result<T, String> {
-        let uri = self.management_uri()?;
-        let api = Management::new(&self.bridges.shared, &self.address.vhost, &uri)?;
-        request(&api).await.map_err(|problem| format!("the management API at {uri}: {problem}"))
+    fn api(&self) -> Result<Management<'_>, String> {
+        let uri = self.management.as_ref().map_err(|problem| format!("the management URI {problem}"))?;
+        Management::new(&self.bridges.shared, &self.address.vhost, uri)
     }
 
-    fn management_uri(&self) -> Result<Uri, String> {
-        Uri::parse_remote(&self.address.management, HTTP)
-            .map_err(|problem| format!("the management URI {problem}"))
+    /// Names the management API in its error.
+    fn of_api<T>(&self, result: Result<T, String>) -> Result<T, String> {
+        let at = self.management.as_ref().map(Uri::to_string).unwrap_or_default();
+        result.map_err(|problem| format!("the management API at {at}: {problem}"))
+    }
+
+    /// ActiveMQ as it is now.
+    async fn survey(&self) -> Result<Survey, String> {
+        self.of_api(activemq::survey(&self.api()?).await)
     }
 
     /// The context of a bridge that is not stored.

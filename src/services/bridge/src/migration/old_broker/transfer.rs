@@ -30,7 +30,7 @@ use crate::migration::actions::{Acting, value};
 use crate::migration::compare::align;
 use crate::migration::definitions::{Protocol, reversed_queue};
 use crate::migration::start::Starting;
-use crate::migration::survey::{Survey, activemq};
+use crate::migration::survey::Survey;
 use crate::migration::{bridge_name, names, replaced, tally, topology};
 use crate::open::open_source;
 use crate::pump::{Goal, Pump};
@@ -227,7 +227,7 @@ impl OldBroker {
     async fn transfer_keys(&self, transfer: &Transfer<'_>) -> Result<Map<String, Json>, String> {
         let ends = match (transfer.kind, transfer.name.strip_prefix(names::CLIENT)) {
             (MoveKind::Subscriptions, Some(client_id)) => {
-                let survey = self.managed(async |api| activemq::survey(api).await).await?;
+                let survey = self.survey().await?;
                 self.subscription_ends((transfer.vhost, client_id), &survey, None, false).await?
             }
             (MoveKind::Scheduled, _) => json!({ "src-scheduled": true }),

@@ -6,7 +6,7 @@ use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
 use super::{
-    ADVISORY_PREFIX, Connector, Management, OldClient, OldQueue, OldSubscription, QueueConsumer,
+    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, QueueConsumer,
     Survey, is_move, text,
 };
 use crate::migration::names;
@@ -115,28 +115,6 @@ fn topics(bean: &Json) -> Vec<String> {
 
 fn connector_name(mbean: &str) -> Option<&str> {
     mbean.split([':', ',']).find_map(|it| it.strip_prefix("connectorName="))
-}
-
-fn openwire_connectors(connections: &Json, broker: &Json, survey: &Survey) -> Vec<Connector> {
-    let connector = |(name, uri): (&String, &Json)| {
-        let (scheme, rest) = uri.as_str()?.split_once("://")?;
-        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let max = query.split('&').find_map(|it| it.strip_prefix("maximumConnections="));
-        // Each connection is listed by its client id, and again by its address.
-        let all = connections["value"].as_object().into_iter().flatten();
-        let own = all.filter(|(mbean, _)| connector_name(mbean) == Some(name.as_str()));
-        let mut clients: HashSet<_> = own.filter_map(|(_, it)| it["ClientId"].as_str()).collect();
-        clients.retain(|id| survey.connections.contains_key(*id));
-        ["tcp", "ssl", "nio", "auto"].iter().any(|it| scheme.starts_with(it)).then(|| Connector {
-            name: name.clone(),
-            port: address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()),
-            connections_max: max.and_then(|it| it.parse().ok()),
-            applications: clients.len() as u64,
-        })
-    };
-    let brokers = beans(broker).unwrap_or_default().into_iter();
-    let all = brokers.filter_map(|it| it["TransportConnectors"].as_object()).flatten();
-    all.filter_map(connector).collect()
 }
 
 /// The client ids on connectors that can serve STOMP.
@@ -252,7 +230,6 @@ fn read(all: &Json) -> Result<Survey, String> {
     survey.awaiting_replies = temporary.filter_map(|it| text(&it["ClientId"])).collect();
     survey.connections =
         beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
-    survey.connectors = openwire_connectors(&all[4], &all[6], &survey);
     survey.has_bridge = consumers.iter().any(|it| it["Active"] == true && !is_application(it))
         || beans(&all[4])?
             .iter()

@@ -83,16 +83,6 @@ pub(super) struct Survey {
     pub(super) queue_consumers: Vec<QueueConsumer>,
     /// ActiveMQ's queues that have assigned message groups.
     pub(super) grouped: BTreeSet<String>,
-    /// ActiveMQ's connectors that serve OpenWire.
-    pub(super) connectors: Vec<Connector>,
-}
-
-pub(super) struct Connector {
-    pub(super) name: String,
-    pub(super) port: Option<u16>,
-    pub(super) connections_max: Option<u64>,
-    /// Its connections, without those of bridges.
-    pub(super) applications: u64,
 }
 
 pub(super) struct QueueConsumer {
