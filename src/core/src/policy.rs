@@ -236,7 +236,7 @@ pub(crate) fn is_quorum(def: &QueueDef) -> bool {
 }
 
 /// Whether a queue behaves as a quorum queue of RabbitMQ 4.3 (ADR 70).
-pub(crate) fn follows_4_3(def: &QueueDef, rules: RabbitMqRules) -> bool {
+pub fn follows_4_3(def: &QueueDef, rules: RabbitMqRules) -> bool {
     is_quorum(def)
         && (rules.follows_4_3 || ARGUMENTS_OF_4_3.iter().any(|it| def.arguments.get(it).is_some()))
 }

@@ -393,7 +393,8 @@ fn amazon_mq_keeps_its_own_objects_and_opens_no_plain_listener() {
     let plan = plan_running(&Hosted).expect("a response").expect("RabbitMQ");
     assert_imports(&plan);
     assert_eq!(names(&plan, "users"), ["app"]);
-    assert!(defined(&plan, "policies").is_empty() && defined(&plan, "parameters").is_empty());
+    assert!(defined(&plan, "policies").is_empty());
+    assert_eq!(names(&plan, "parameters"), ["no-default-delivery-limit"]);
     assert_eq!(setting(&plan, "listeners.amqp"), "off");
     assert_eq!(item(&plan, "listener amqp/ssl 5671").outcome, Outcome::Manual);
     // The API does not show whether scrapes need a login.

@@ -2,9 +2,9 @@
 
 use isthmus_contract::jms::stream_options;
 use isthmus_core::dedup::DedupOptions;
-use isthmus_core::policy::{Effective, Policies};
+use isthmus_core::policy::{Effective, Policies, follows_4_3};
 use isthmus_model::stream::StreamOptions;
-use isthmus_model::{QueueDef, SettingKind, Table, Value, binding};
+use isthmus_model::{QueueDef, RabbitMqRules, SettingKind, Table, Value, binding};
 
 use super::{notice, queues, ranked};
 use crate::conversion::Origin;
@@ -33,6 +33,7 @@ pub(super) fn add(conversion: &mut Conversion, policies: &Policies) {
             without(Flag::SqsQueueSettings, &|| sqs_settings(&attributes)),
             without(Flag::TypedSelectors, &|| selector(&def)),
             deduplication(&def, effective),
+            arguments_of_4_3(&def),
         ];
         for detail in details.into_iter().flatten() {
             conversion.notify(Notice::new(Action::Review, "queue", &vhost, &def.name, detail));
@@ -100,6 +101,14 @@ fn deduplication(def: &QueueDef, effective: impl Fn() -> Effective) -> Option<St
         "It has no cache arguments, so it drops a message only while another with the same key is \
          queued. If it must also drop repeats of consumed messages, give it a policy with \
          'x-cache-size'."
+            .to_owned()
+    })
+}
+
+fn arguments_of_4_3(def: &QueueDef) -> Option<String> {
+    follows_4_3(def, RabbitMqRules::default()).then(|| {
+        "Its arguments now select the rules of RabbitMQ 4.3: a nack is no failure, and the retry \
+         delay grows only with 'delayed-retry-max'. Let its consumers use basic.reject for failures."
             .to_owned()
     })
 }

@@ -217,6 +217,7 @@ fn objects_with_another_effect_are_named() {
         queue("q;offset=first", json!({})),
         queue("selects", json!({ "x-jms-selector": "code = 5" })),
         queue("unique", json!({ "x-message-deduplication": true })),
+        queue("waits", json!({ "x-queue-type": "quorum", "x-delayed-retry-min": 9 })),
         queue("cached", json!({ "x-message-deduplication": true, "x-cache-size": 9 })),
     ];
     let reviewed = |flags| {
@@ -234,7 +235,7 @@ fn objects_with_another_effect_are_named() {
         });
         Vec::from_iter(names)
     };
-    let all = ["virtual", "delays", "q;offset=first", "selects", "short", "unique"];
+    let all = ["virtual", "delays", "q;offset=first", "selects", "short", "unique", "waits"];
     assert_eq!(reviewed(Flag::ALL), all);
-    assert_eq!(reviewed(&[]), ["unique"]);
+    assert_eq!(reviewed(&[]), ["unique", "waits"]);
 }

@@ -588,7 +588,7 @@ fn a_consumer_that_holds_a_message_too_long_is_ended() {
     rig.outputs("ben");
     rig.advance_ms(60_000);
     rig.run();
-    assert_eq!(rig.heard("ben"), ["consumer 1: TimedOut"]);
+    assert_eq!(rig.heard("ben"), ["consumer 1: TimedOut { keeps_channel: false }"]);
     assert_eq!(rig.counts("q"), (2, 0));
     assert_eq!(rig.timeout_ms(), None);
 }
