@@ -60,7 +60,8 @@ def consumer(broker: Broker, prefetch: int) -> Connection:
 
 def drain(broker: Broker, messages: int, is_blocked: bool) -> tuple[float, float]:
     """Returns the seconds to the first delivery and to the last."""
-    began, times, tag, latest = time.monotonic(), [], 0, {}
+    began, times, tag = time.monotonic(), [], 0
+    latest: dict[int, int] = {}
     with consumer(broker, PREFETCH) as connection:
         buffer = bytes(connection.buffer)
         while tag < messages:

@@ -1,5 +1,6 @@
 """Order by key, delivery rates and JMSXGroupID hold across protocols."""
 
+import re
 import time
 from collections.abc import Iterator
 from urllib.error import HTTPError
@@ -25,7 +26,7 @@ def jobs(isthmus: Broker, name: str) -> Iterator[BlockingChannel]:
 
 
 def set_policy(broker: Broker, name: str, definition: dict[str, object]) -> None:
-    policy = {"pattern": f"^{name}$", "definition": definition}
+    policy = {"pattern": f"^{re.escape(name)}$", "definition": definition}
     api(broker, f"policies/%2F/{name}", policy, "PUT")
 
 

@@ -123,11 +123,9 @@ fn a_key_waits_until_its_acknowledgement_is_committed() {
     let got = attach(&mut rig, "anna", consuming(1, "q"));
     rig.settle("anna", Outcome::Accept, &got);
     rig.dispatch();
-    let outputs = rig.turn();
-    assert!(outputs.iter().all(|(_, output)| Got::of(output).is_empty()));
-    assert_eq!(rig.counts("q"), (1, 0), "a failover would bring a1 back");
+    assert!(rig.got("anna").is_empty(), "a failover would bring a1 back");
     rig.run();
-    assert_eq!(rig.counts("q"), (0, 1));
+    assert_eq!(bodies(&rig.got("anna")), ["a2"]);
 }
 
 #[test]
@@ -194,20 +192,21 @@ fn the_routing_key_can_be_the_key() {
 
 #[test]
 fn deliveries_reach_the_rate_and_never_exceed_it() {
-    for (per_second, burst, is_ordered) in [(7, 1, false), (19, 1, true), (400, 20, false)] {
+    for (per_second, burst, is_ordered) in [(7_i64, 1_i64, false), (19, 1, true), (400, 20, false)]
+    {
         let mut rig = with_keys(queue("q"), &"-".repeat(4 * per_second as usize + 100));
         let keys = [&rate(per_second, burst)[..], &[by_key()][..usize::from(is_ordered)]].concat();
         set(&mut rig, &keys);
         rig.attach("anna", taking(1, "q"));
         rig.attach("ben", consuming(1, "q"));
-        let (mut times, mut shares, mut now_ms) = (Vec::new(), [0; 3], 0);
+        let (mut times, mut shares, mut now_ms) = (Vec::new(), [0_usize; 3], 0_i64);
         while now_ms <= 4000 {
             if times.len() % 5 == 0 {
                 rig.take("admin", Take { max: 2, ..ten("q") });
             }
             rig.run();
             let counts = [rig.got("anna").len(), rig.got("ben").len(), rig.taken("admin").len()];
-            shares = [0, 1, 2].map(|at| shares[at] + counts[at]);
+            shares = std::array::from_fn(|at| shares[at] + counts[at]);
             times.extend(std::iter::repeat_n(now_ms, counts.iter().sum()));
             // Only the dispatcher's own timer drives it.
             let wait_ms = rig.timeout_ms().unwrap();
