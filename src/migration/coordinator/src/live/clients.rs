@@ -63,7 +63,9 @@ pub(super) async fn refusals(logins: &[RelayedLogin], uses: &[QueueUse]) -> Vec<
             ));
         }
         for each in uses {
-            if each.user == *user && let Err(error) = check_use(login, each).await {
+            if each.user == *user
+                && let Err(error) = check_use(login, each).await
+            {
                 all.insert(format!("user '{user}' would lack a permission: {error}"));
             }
         }

@@ -236,8 +236,8 @@ impl Live<'_> {
         let topology = self.topology().await.map_err(shown)?;
         for vhost in &vhosts {
             if !topology.vhost_names().contains(vhost.as_str()) {
- continue;
-}
+                continue;
+            }
             let old = self.old.contents(vhost, Side::Here, alignment).await?;
             self.add_queues_here(&mut snapshot, vhost, &old).await.map_err(shown)?;
             snapshot.drift.extend(old.drift.iter().map(|it| format!("in vhost '{vhost}', {it}")));

@@ -49,7 +49,8 @@ async fn run(world: &World) -> BTreeSet<String> {
     for _ in 0..TERMS {
         let lifetime = {
             let mut state = world.0.lock();
-            (state.failures, state.has_direct_client) = (state.below(3) as u32, state.below(8) == 0);
+            (state.failures, state.has_direct_client) =
+                (state.below(3) as u32, state.below(8) == 0);
             Duration::from_millis(state.below(2500))
         };
         if timeout(lifetime, lead(world)).await.is_err() {
@@ -70,7 +71,9 @@ fn check(world: &World) -> Result<(), String> {
     for (number, (name, _)) in QUEUES.iter().enumerate().take(IDLE) {
         let waiting = Vec::from(state.queue(at, number).ready.clone());
         let mut known = BTreeSet::new();
-        let mut first = Vec::from_iter(state.seen[number].iter().chain(&waiting).copied().filter(|it| known.insert(*it)));
+        let mut first = Vec::from_iter(
+            state.seen[number].iter().chain(&waiting).copied().filter(|it| known.insert(*it)),
+        );
         if number >= READ {
             first.sort_unstable();
         }
@@ -85,7 +88,8 @@ fn check(world: &World) -> Result<(), String> {
 fn nothing_is_lost_or_overtaken_whenever_the_leader_crashes() {
     let mut crashes = BTreeSet::new();
     for seed in 0..SEEDS {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(async {
             let world = World::new(seed);
             let applications = async {
@@ -102,5 +106,9 @@ fn nothing_is_lost_or_overtaken_whenever_the_leader_crashes() {
             assert_eq!(check(&world), Ok(()), "seed {seed}");
         });
     }
-    assert_eq!(crashes.len(), 6, "each stage of both directions must have had a crash: {crashes:?}");
+    assert_eq!(
+        crashes.len(),
+        6,
+        "each stage of both directions must have had a crash: {crashes:?}"
+    );
 }

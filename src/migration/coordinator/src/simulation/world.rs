@@ -102,7 +102,8 @@ impl State {
 
     fn return_held(&mut self) {
         for queue in self.queues.iter_mut().flatten() {
-            let returned = queue.held.take_if(|it| it.returns_at.is_some_and(|at| at <= Instant::now()));
+            let returned =
+                queue.held.take_if(|it| it.returns_at.is_some_and(|at| at <= Instant::now()));
             returned.into_iter().for_each(|it| queue.ready.push_front(it.number));
         }
     }
@@ -124,7 +125,9 @@ impl State {
             if number < READ && self.below(5) < 2 {
                 let queue = self.queue(at, number);
                 // A message that an earlier connection holds comes first, as for a single active consumer.
-                if queue.held.take_if(|it| it.returns_at.is_none()).is_some() || queue.held.is_none() {
+                if queue.held.take_if(|it| it.returns_at.is_none()).is_some()
+                    || queue.held.is_none()
+                {
                     let taken = queue.take(number == POLLED);
                     self.seen[number].extend(taken);
                 }
@@ -139,7 +142,8 @@ impl State {
         let has_reader = is_connected && number < READ && number != POLLED;
         let holds = queue.held.as_ref().is_some_and(|it| !it.is_polled);
         // This broker counts unacknowledged messages, and RabbitMQ does not.
-        backlog.messages = (queue.ready.len() + usize::from(at == Side::Here && queue.held.is_some())) as u64;
+        backlog.messages =
+            (queue.ready.len() + usize::from(at == Side::Here && queue.held.is_some())) as u64;
         backlog.consumers = u32::from(at == Side::Old && (has_reader || holds));
         backlog.reported_messages = queue.reported;
     }
@@ -194,7 +198,10 @@ impl Brokers for World {
         if stage.in_charge() != state.stage.in_charge() {
             let from = state.stage.in_charge();
             let shard = state.queue(from, SHARD);
-            if !shard.ready.is_empty() || shard.held.is_some() || state.has_direct_client && from == Side::Old {
+            if !shard.ready.is_empty()
+                || shard.held.is_some()
+                || state.has_direct_client && from == Side::Old
+            {
                 state.violations.push("it has switched despite an obstacle".to_owned());
             }
         }
@@ -211,14 +218,23 @@ impl Brokers for World {
         let backlogs = QUEUES.iter().enumerate().map(|(number, (name, role))| {
             let key = QueueKey { vhost: "/".into(), name: (*name).into() };
             let (role, kind, is_used) = (*role, MoveKind::Queue, number < READ);
-            let mut backlog =
-                Backlog { key, kind, role, messages: 0, consumers: 0, reported_messages: 0, reported_bytes: 0, is_used };
+            let mut backlog = Backlog {
+                key,
+                kind,
+                role,
+                messages: 0,
+                consumers: 0,
+                reported_messages: 0,
+                reported_bytes: 0,
+                is_used,
+            };
             state.count(from, &mut backlog);
             backlog
         });
         let backlogs = backlogs.collect();
         // A client that has just connected is not listed yet.
-        let is_listed = state.has_direct_client && alignment == Alignment::Copy && state.below(2) == 0;
+        let is_listed =
+            state.has_direct_client && alignment == Alignment::Copy && state.below(2) == 0;
         let direct_clients = Vec::from_iter((is_listed && from == Side::Old).then(String::new));
         Ok(Snapshot { backlogs, direct_clients, ..Snapshot::default() })
     }
@@ -232,7 +248,8 @@ impl Brokers for World {
     async fn disconnect(&self, from: Side) -> Result<Vec<String>, String> {
         self.call(10).await?;
         let state = self.0.lock();
-        let is_listed = from == Side::Old && (state.has_direct_client || Instant::now() < state.listed_until);
+        let is_listed =
+            from == Side::Old && (state.has_direct_client || Instant::now() < state.listed_until);
         Ok(Vec::from_iter(is_listed.then(String::new)))
     }
 
@@ -242,18 +259,28 @@ impl Brokers for World {
         Ok(())
     }
 
-    async fn transfer(&self, from: Side, backlog: &Backlog, stop: watch::Receiver<bool>) -> Result<u64, String> {
+    async fn transfer(
+        &self,
+        from: Side,
+        backlog: &Backlog,
+        stop: watch::Receiver<bool>,
+    ) -> Result<u64, String> {
         let (queue, mut moved) = (number_of(&backlog.key), 0);
         let _transfer = Transfer(self, from, queue);
         while moved < backlog.messages && !*stop.borrow() {
             let number = {
                 let mut state = self.0.lock();
                 if queue == IDLE || from == state.stage.in_charge() {
-                    state.violations.push(format!("a needless or harmful transfer of {}", backlog.key));
+                    state
+                        .violations
+                        .push(format!("a needless or harmful transfer of {}", backlog.key));
                 }
                 state.return_held();
                 let source = state.queue(from, queue);
-                let Some(number) = source.held.is_none().then(|| source.take(false)).flatten() else { break };
+                let Some(number) = source.held.is_none().then(|| source.take(false)).flatten()
+                else {
+                    break;
+                };
                 let target = state.queue(from.other(), queue);
                 if target.noted.insert(number) {
                     target.ready.push_back(number);

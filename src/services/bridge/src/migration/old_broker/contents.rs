@@ -356,14 +356,17 @@ impl OldBroker {
             return Ok(vec![self.address.vhost.clone()]);
         }
         let (api, path) = (&self.api()?, "vhosts?columns=name&disable_stats=true");
-        let (user, vhosts) = self.of_api(tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path)))?;
+        let (user, vhosts) = self
+            .of_api(tokio::try_join!(api.ask("api", "whoami", None), list::<Named>(api, path)))?;
         let is_administrator = match &user["tags"] {
             Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
             // Before RabbitMQ 3.9.
             tags => tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator"),
         };
         if !is_administrator {
-            return Err("the management user needs the tag administrator to see all queues".to_owned());
+            return Err(
+                "the management user needs the tag administrator to see all queues".to_owned()
+            );
         }
         Ok(vhosts.into_iter().map(|it| it.name).collect())
     }

@@ -179,7 +179,9 @@ impl OldBroker {
                 opened.map_err(|it| format!("vhost '{vhost}': the old broker: {}", it.text))?;
             let read = match &connection {
                 _ if *vhost != vhosts[0] => Ok(reported),
-                OldConnection::RabbitMq(it) => read_rabbitmq(&api, it.cluster_name(), &mut found.unrelayable).await,
+                OldConnection::RabbitMq(it) => {
+                    read_rabbitmq(&api, it.cluster_name(), &mut found.unrelayable).await
+                }
                 OldConnection::ActiveMq(_) => read_activemq(&api, &mut found.unrelayable).await,
             };
             connection.close().await;

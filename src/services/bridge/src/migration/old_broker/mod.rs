@@ -235,7 +235,8 @@ impl OldBroker {
     }
 
     fn api(&self) -> Result<Management<'_>, String> {
-        let uri = self.management.as_ref().map_err(|problem| format!("the management URI {problem}"))?;
+        let uri =
+            self.management.as_ref().map_err(|problem| format!("the management URI {problem}"))?;
         Management::new(&self.bridges.shared, &self.address.vhost, uri)
     }
 

@@ -6,8 +6,8 @@ use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
 use super::{
-    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, QueueConsumer,
-    Survey, is_move, text,
+    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, QueueConsumer, Survey,
+    is_move, text,
 };
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
