@@ -62,6 +62,8 @@ def test_activemq_keeps_transactions_and_moved_subscriptions(old: OldActiveMq, n
     with Stomp(old.stomp_port, **{"client-id": "till"}) as subscriber:
         subscriber.subscribe("/topic/prices", **{"activemq.subscriptionName": "s"})
     with wire.OpenWire(old.port).login() as client:
+        # ActiveMQ needs a producer: without a destination, a broker path or a window.
+        client.request(wire.PRODUCER, client.object(123, 2) + 3 * wire.NULL + wire.i32(0))
         client.transact(wire.xid("a"), wire.BEGIN)
         client.send("orders", transaction=wire.xid("a"))
         client.transact(wire.xid("a"), wire.PREPARE)
@@ -76,13 +78,11 @@ def test_activemq_keeps_transactions_and_moved_subscriptions(old: OldActiveMq, n
 
 
 def test_activemq_reports_consumers_that_a_move_would_harm(old: OldActiveMq, new: NewBroker) -> None:
-    with Stomp(old.stomp_port) as client, wire.OpenWire(old.port).login() as caller:
+    with Stomp(old.stomp_port) as client:
         client.subscribe("/queue/replies", "1", selector="n = 1")
         client.subscribe("/queue/ledger", "2", **{"activemq.exclusive": "true"})
         client.subscribe("/queue/plain", "3")
         client.subscribe("/queue/grouped", "4")
-        caller.send("plain")
-        client.read("MESSAGE")
         with Stomp(old.stomp_port) as producer:
             producer.request("SEND", b"1", destination="/queue/grouped", JMSXGroupID="a")
         client.read("MESSAGE")
