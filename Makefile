@@ -200,11 +200,12 @@ sim: ; tools/build/sim $(or $(SIM_SECONDS),3600)
 fuzz: ; tools/build/fuzz $(or $(FUZZ_SECONDS),60)
 
 # Benchmarks. load_sql.py downloads Flink, and then isolates it from the network.
-BENCH_RABBITMQ := $(addprefix bench-,production peers cluster streams neighbours)
+BENCH_RABBITMQ := $(addprefix bench-,production peers cluster streams neighbours migration)
 BENCH_ALONE := $(addprefix bench-,protocols memory backlog search encryption startup leader standbys sessions handover fleet lambda keys)
 bench: ; $(MAKE) --keep-going $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql
 $(BENCH_RABBITMQ) $(BENCH_ALONE): bench-%: build $(PYTHON_LIBS)
 	$(if $(filter $*,fleet),$(APT) mosquitto)
+	$(if $(filter $*,migration),$(APT) haproxy)
 	$(if $(filter $*,protocols),$(APT) default-jdk-headless libactivemq-java)
 	$(if $(filter $@,$(BENCH_RABBITMQ)),$(WITH_RABBITMQ_4)) $(NAMESPACE) tools/python tools/load/load_$*.py $(BENCH)
 bench-sql: export ISTHMUS_SQL_BIN := $(TARGET)/release/isthmus-sql

@@ -32,12 +32,15 @@ class Commands:
     def __init__(self, ports):
         self.ports = ports
 
-    def run(self, *words, status=0, password="guest"):
-        """The output of a command of the CLI, which must exit with `status`."""
+    def attempt(self, *words, password="guest"):
         url = f"http://127.0.0.1:{self.ports['http']}"
         environment = os.environ | {"ISTHMUS_SOURCE_PASSWORD": password}
-        done = subprocess.run([binary(), *words, "--url", url], capture_output=True, text=True,
+        return subprocess.run([binary(), *words, "--url", url], capture_output=True, text=True,
                               check=False, env=environment)
+
+    def run(self, *words, status=0, password="guest"):
+        """The output of a command of the CLI, which must exit with `status`."""
+        done = self.attempt(*words, password=password)
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout + done.stderr if status else done.stdout
 

@@ -26,9 +26,8 @@ from typing import NamedTuple, Protocol
 from restarts.ledger import VARIABLE, Ledger
 
 PATIENCE_S = int(os.environ.get("ISTHMUS_TEST_PATIENCE_S", "240"))
-HOLD_S = int(os.environ.get("ISTHMUS_MOVE_HOLD_S", "30"))
 # The load pauses at this backlog, so that it cannot outrun a slow machine.
-BACKLOG_MAX_S = HOLD_S + 15
+BACKLOG_MAX_S = 15
 
 
 class Framework(Protocol):

@@ -1,12 +1,11 @@
 """The services of shop.py as a Celery application: workers, and a producer if run as a module.
 
-SHOP_CELERY lists what differs from Celery's default settings: `confirms` and `quorum`.
+With SHOP_CELERY=quorum, it uses quorum queues.
 """
 
 import hashlib
 import json
 import os
-import re
 import signal
 import sys
 import threading
@@ -22,7 +21,6 @@ from restarts.ledger import record
 
 QUEUES = os.environ["SHOP_QUEUES"].split()
 INSTANCE = os.environ["SHOP_INSTANCE"]
-OPTIONS = os.environ["SHOP_CELERY"].split()
 # These record delays and redeliveries, which occur without a move too.
 BROKER_HEADERS = (
     "x-death",
@@ -34,14 +32,13 @@ BROKER_HEADERS = (
 )
 
 app = Celery(broker=os.environ["SHOP_URL"])
-if "confirms" in OPTIONS:
-    # With its defaults, Celery itself loses tasks when a broker is killed.
-    app.conf.update(
-        broker_transport_options={"confirm_publish": True},
-        task_acks_late=True,
-        task_publish_retry_policy={"max_retries": None, "interval_max": 1},
-    )
-if "quorum" in OPTIONS:
+# With its defaults, Celery itself loses tasks when a connection is dropped.
+app.conf.update(
+    broker_transport_options={"confirm_publish": True},
+    task_acks_late=True,
+    task_publish_retry_policy={"max_retries": None, "interval_max": 1},
+)
+if os.environ["SHOP_CELERY"] == "quorum":
     # Countdowns then wait at the broker, in 28 queues with a TTL.
     app.conf.task_queues = [
         Queue(name, Exchange("shop", "topic"), name, queue_arguments={"x-queue-type": "quorum"})
@@ -54,9 +51,6 @@ def record_message(event: str, body, headers: dict, properties: dict, exchange, 
     own = {name: value for name, value in headers.items() if not name.startswith(BROKER_HEADERS)}
     content = json.dumps([body, own], sort_keys=True, default=repr)
     exchange = getattr(exchange, "name", exchange)
-    if os.environ["SHOP_URL"] == os.environ["SHOP_OLD_URL"]:
-        # The guide states this change. At Isthmus, the original name must be back.
-        exchange = re.sub(r"^isthmus\.rollback\.\w+\.\w+\.", "", exchange)
     fields = [
         f"{order}.{headers['retries']}",
         # A delayed task arrives from the last exchange on its way.

@@ -3,22 +3,21 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
+from cutovers import OldRabbitMq, source_of
 from java import QUICK_START, SOURCES, Java
 from old_activemq import OldActiveMq
-from with_rabbitmq import RabbitMq
 
 
 class CeleryOnRabbitMq:
-    listener, password = "amqp", "guest"
+    listener = "amqp"
 
-    def __init__(self, broker: RabbitMq, options: tuple[str, ...]) -> None:
-        self.broker, self.port = broker, broker.amqp_port
-        self.management = self.configuration = f"http://guest@127.0.0.1:{broker.more_ports[0]}"
-        self.source = f"amqp://guest@127.0.0.1:{self.port}"
-        self.environment = {"SHOP_CELERY": " ".join(options), "SHOP_OLD_URL": self.url([self.port])}
+    def __init__(self, old: OldRabbitMq, queue_type: str) -> None:
+        self.broker, self.port = old.server, old.ports["amqp"]
+        self.source, self.configuration = source_of(old), old.management
+        self.environment = {"SHOP_CELERY": queue_type}
 
     def url(self, ports: list[int]) -> str:
         return ";".join(f"amqp://guest:guest@127.0.0.1:{port}//" for port in ports)
@@ -33,12 +32,11 @@ class CeleryOnRabbitMq:
 
 
 class SpringOnActiveMq:
-    listener, password = "any", "admin"
+    listener = "any"
 
     def __init__(self, broker: OldActiveMq, classes: Path) -> None:
         self.broker, self.port = broker, broker.port
-        self.management = broker.jolokia.replace("//", "//admin@")
-        self.source, self.configuration = broker.url, broker.conf
+        self.source, self.configuration = source_of(broker), broker.conf
         self.environment = {}
         self.path = Java(classes).path
         options = [*(f"-J{option}" for option in QUICK_START), "-proc:none", "-cp", self.path]
@@ -57,13 +55,9 @@ Peer = CeleryOnRabbitMq | SpringOnActiveMq
 
 
 @contextmanager
-def celery(directory: Path, *options: str) -> Iterator[Peer]:
-    directory.mkdir()
-    config = "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {0}\n"
-    broker = RabbitMq(directory, config=config, plugins=("rabbitmq_management",), more_ports=1)
-    with ExitStack() as stack:
-        stack.callback(broker.start().stop)
-        yield CeleryOnRabbitMq(broker, options)
+def celery(directory: Path, queue_type: str) -> Iterator[Peer]:
+    with OldRabbitMq(directory) as old:
+        yield CeleryOnRabbitMq(old, queue_type)
 
 
 @contextmanager

@@ -75,11 +75,9 @@ def is_on_disk(node):
     return any(SECRET.encode() in path.read_bytes() for path in node.data_dir.rglob("*") if path.is_file())
 
 
-def migrate(site, old):
+def source(old):
     management = f"http://remote@127.0.0.1:{old.ports['http']}"
-    source = f"amqp://remote@127.0.0.1:{old.ports['amqp']}"
-    site.api("POST", "migration", {"from": [source], "management": management, "password": SECRET})
-    until(lambda: site.ask("GET", "parameters/shovel/%2F/move.in")[0] == 200)
+    return {"from": [f"amqp://remote@127.0.0.1:{old.ports['amqp']}"], "management": management, "password": SECRET}
 
 
 def rotate_twice(site):
@@ -102,7 +100,8 @@ def read_routes(site):
                 yield "/api" + re.sub(r"{[^}]+}", "{}", path).format(*chosen)
 
 
-def test_no_read_route_log_or_file_has_a_secret(site, old):
+@pytest.mark.parametrize(("route", "terms"), [("migration", {}), ("migrations/%2F", {"all": True})])
+def test_no_read_route_log_or_file_has_a_secret(site, old, route, terms):
     define(site, old)
     aws = {"aws_region": "us-east-1", "aws_access_key_id": "id", "aws_secret_access_key": SECRET}
     queue_url = f"{old.aws_url}/000000000000/in"
@@ -112,7 +111,7 @@ def test_no_read_route_log_or_file_has_a_secret(site, old):
     site.publish("k", [b"kept"], "amq.direct")
     site.api("DELETE", "parameters/shovel/%2F/deleted")
     until(lambda: site.api("GET", "trash"), lambda all: [it["kind"] for it in all] == ["bridge"])
-    migrate(site, old)
+    site.api("POST", route, source(old) | terms)
 
     paths = [*read_routes(site), "/metrics"]
     assert len(paths) > 200
@@ -179,13 +178,13 @@ def test_an_export_needs_its_secrets_only_for_another_broker(site, old, tmp_path
         assert not is_on_disk(new)
 
 
-def test_a_migration_and_its_finished_moves_survive_rotations(site, old):
-    migrate(site, old)
+def test_a_running_and_a_finished_migration_survive_rotations(site, old):
+    add_user(site, "remote", "administrator")
+    site.api("POST", "migration", source(old))
     rotate_twice(site)
     site.restart()
     old.fill("later", [b"m"])
-    until(lambda: site.ask("GET", "parameters/shovel/%2F/move.later")[0] == 200)
-    until(lambda: site.api("POST", "migration/finish", {}) and site.api("GET", "migration")["state"] == "finished")
+    until(lambda: site.api("POST", "migration/finish", {}), lambda result: result["finished"])
     assert site.bodies("later", 1) == [b"m"]
     rotate_twice(site)
     site.restart()

@@ -59,8 +59,9 @@ def commands(program, *words):
 
 def test_commands_and_options_remain():
     old = commands(release_binary())
-    # The changelog lists this too.
+    # The changelog lists these too.
     del old["users create"]["options"]["--yes"]
+    del old["migrate follow"], old["migrate start"]["options"]["--hold"]
     new = {name: command(binary(), *name.split())[0] for name in old}
     assert "--data-dir" in old["serve"]["options"] and "storage verify" in old
     print(f"{len(old)} commands, {sum(len(each['options']) for each in old.values())} options")
