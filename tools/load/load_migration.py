@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -136,7 +137,7 @@ def pause(broker: Client, queues: list[str], interrupt: Callable[[], None]) -> F
     probe.is_running = False
     probe.join()
     times = probe.round_trips
-    return {PAUSE: max(after - before for before, after in zip(times, times[1:], strict=False))}
+    return {PAUSE: max(after - before for before, after in pairwise(times))}
 
 
 def cutover_pause(old: OldBroker, queues: list[str]) -> Figures:

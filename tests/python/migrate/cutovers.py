@@ -13,7 +13,7 @@ from old_activemq import OldActiveMq
 from production import PATIENT_TIMING
 from with_rabbitmq import RabbitMq
 
-PATIENCE_S = 120
+PATIENCE_S = 90
 wait = partial(until, within_s=PATIENCE_S)
 
 

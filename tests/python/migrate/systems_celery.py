@@ -10,6 +10,7 @@ SETTINGS = {
     "result_backend": "rpc://",
     "task_acks_late": True,
     "task_publish_retry_policy": {"max_retries": None, "interval_max": 1},
+    "worker_timer_precision": 0.05,
 }
 
 app = Celery(changes=SETTINGS, set_as_current=False)

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import celery
@@ -175,21 +175,24 @@ class Caller(Application):
     def __init__(self, port):
         super().__init__(port)
         self.sent, self.results, self.numbers = [], {}, itertools.count()
+        self.apps = {}
         # It is odd during a cutover or a rollback.
         self.phase = 0
 
     def serve(self, port):
-        url = Client({"amqp": port}).uri()
-        with celery.Celery(broker=url, changes=SETTINGS, set_as_current=False) as app:
-            self.connected_port = port
-            try:
-                while self.port == port:
-                    self.call(app, next(self.numbers))
-                    time.sleep(STEP_S)
-            finally:
-                with suppress(Exception):
-                    app.backend.result_consumer.stop()
-                app.pool.force_close_all(close_pool=False)
+        # Like a process, it keeps the name of its reply queue until it is deployed again.
+        if port not in self.apps:
+            url = Client({"amqp": port}).uri()
+            self.apps[port] = celery.Celery(broker=url, changes=SETTINGS, set_as_current=False)
+        app, self.connected_port = self.apps[port], port
+        try:
+            while self.port == port:
+                self.call(app, next(self.numbers))
+                time.sleep(STEP_S)
+        finally:
+            # It drops the consumer's connection, which Celery does not replace after every error.
+            app.backend.result_consumer.on_after_fork()
+            app.pool.force_close_all(close_pool=False)
 
     def call(self, app, number):
         phase = self.phase

@@ -79,4 +79,4 @@ def test_scheduled_messages_follow_and_keep_their_delay(old, new, migration):
     migration.migrate("finish")
     assert old.read("ScheduledMessageCount", "service=JobScheduler,name=JMS") == 0
     assert new.count("reminders") == 1
-    wait(lambda: new.api("GET", "scheduled"), lambda jobs: "reminders" in str(jobs))
+    wait(lambda: new.api("GET", "scheduled/{vhost}"), lambda jobs: "reminders" in str(jobs))

@@ -68,7 +68,7 @@ public class Systems extends Thread {
 
     void serve(String at) throws JMSException {
         var factory = new ActiveMQConnectionFactory(at + "?jms.prefetchPolicy.all=" + PREFETCH);
-        Connection connection = factory.createConnection();
+        Connection connection = factory.createConnection("guest", "guest");
         try {
             open(connection);
             record(name, "connected", at);
