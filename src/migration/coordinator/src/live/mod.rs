@@ -79,6 +79,8 @@ impl Brokers for Live<'_> {
         tracing::info!(
             from = record.address.origin,
             state = record.state().name(),
+            in_charge =
+                if record.stage.in_charge() == Side::Old { "old broker" } else { "this broker" },
             "the migration has a new stage"
         );
         *self.record.lock() = record;

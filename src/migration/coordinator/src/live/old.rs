@@ -104,7 +104,10 @@ impl Live<'_> {
         if with_clients {
             snapshot.direct_clients = clients::direct(&self.old, relay).await?;
         }
-        let logins = if alignment == Alignment::Skip { Vec::new() } else { relay.logins().await };
+        let needs_owners = alignment == Alignment::CatchUp && self.old.address().is_activemq;
+        let logins = if with_clients || needs_owners { relay.logins().await } else { Vec::new() };
+        let only_amqp091 =
+            !logins.is_empty() && logins.iter().all(|it| it.protocol == RelayProtocol::Amqp091);
         for vhost in &self.old.vhosts().await? {
             if !self.topology().await.map_err(shown)?.vhost_names().contains(vhost.as_str()) {
                 snapshot.unprepared.push(format!(
@@ -125,6 +128,18 @@ impl Live<'_> {
             snapshot
                 .immovable
                 .extend(contents.immovable.iter().map(|it| format!("{it} in vhost '{vhost}'")));
+            let unreadable = contents
+                .queues
+                .iter()
+                .filter(|it| it.needs_protocol && with_clients && !only_amqp091);
+            snapshot.unprepared.extend(unreadable.map(|it| {
+                format!(
+                    "the delivery limit or the delayed retries of '{}' in vhost '{vhost}' prevent reading its \
+                     messages in both versions of AMQP; repeat `isthmus migrate start` with --option \
+                     migration-protocol=amqp091 or amqp10, whichever the publishers use",
+                    it.name
+                )
+            }));
             uses.append(&mut contents.uses);
         }
         if !with_clients {

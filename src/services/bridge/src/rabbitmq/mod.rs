@@ -17,6 +17,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use self::audience::Audience;
 use self::forms::Origin;
+pub(crate) use self::queue::DELIVERY_LIMIT_MIN;
 use crate::amqp091::connection::Connection;
 use crate::context::Context;
 use crate::definition::migration::{Published, Reading};

@@ -32,7 +32,7 @@ const ROUND_MAX: usize = 512;
 const ROUND_BYTES: usize = 16 << 20;
 
 /// With a lower limit, two lost connections could use up a message's deliveries.
-const DELIVERY_LIMIT_MIN: u64 = 5;
+pub(crate) const DELIVERY_LIMIT_MIN: u64 = 5;
 
 /// How often the backlog is counted while nothing moves.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{Alignment, OldBroker, SCHEDULER, Side, TEMPLATE};
 use crate::context::Context;
+use crate::definition::migration::PROTOCOL;
 use crate::end::Failure;
 use crate::migration::compare::OldConnection as Connection;
 use crate::migration::compare::align::{Listed, align};
@@ -21,6 +22,7 @@ use crate::migration::start::MQTT_SUBSCRIPTIONS;
 use crate::migration::survey::permissions::unable_to_retry;
 use crate::migration::survey::{Management, Survey, rabbitmq};
 use crate::migration::{bridge_name, names};
+use crate::rabbitmq::{DELIVERY_LIMIT_MIN, delays_returns};
 
 /// A queue, a stream, the durable subscriptions of a client ID, or a scheduler.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +41,8 @@ pub struct OldQueue {
     pub reported_bytes: u64,
     /// The same for whether it has ever delivered a message.
     pub was_read: bool,
+    /// Whether it cannot be read in both versions of AMQP, and no option names one.
+    pub needs_protocol: bool,
 }
 
 /// A client's consumer or producer at ActiveMQ.
@@ -98,6 +102,7 @@ struct ListedQueue {
     auto_delete: bool,
     durable: bool,
     arguments: Map<String, Json>,
+    effective_policy_definition: Json,
     messages: Option<u64>,
     message_bytes: Option<u64>,
     message_stats: Option<Deliveries>,
@@ -152,17 +157,20 @@ fn socket_address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip.to_canonical(), port.parse().ok()?))
 }
 
-/// The ready messages and the consumers of RabbitMQ's queues.
-async fn count(cx: &Context, names: &[&str]) -> Result<Vec<Option<(u32, u32)>>, String> {
+/// The ready messages and the consumers of RabbitMQ's queues, and its major version.
+async fn count(
+    cx: &Context,
+    names: &[&str],
+) -> Result<(Vec<Option<(u32, u32)>>, Option<u32>), String> {
     if names.is_empty() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let Connection::RabbitMq(mut connection) = Connection::open(cx).await.map_err(shown)? else {
         return Err("it is not RabbitMQ".to_owned());
     };
-    let counts = connection.count_queues(names).await.map_err(shown)?;
+    let counted = (connection.count_queues(names).await.map_err(shown)?, connection.rabbitmq());
     connection.close().await.ok();
-    Ok(counts)
+    Ok(counted)
 }
 
 impl ListedQueue {
@@ -181,6 +189,18 @@ impl ListedQueue {
         Some(format!("{what} '{}' (messages: {messages})", self.name))
     }
 
+    /// Whether a message that is returned to it is delayed, or may be dropped.
+    fn punishes_returns(&self) -> bool {
+        let values = |key: &str| {
+            let by_policy = self.effective_policy_definition.get(key);
+            self.arguments.get(&format!("x-{key}")).into_iter().chain(by_policy)
+        };
+        self.kind == "quorum"
+            && (values("delayed-retry-type").any(|it| delays_returns(it.as_str()))
+                || values("delivery-limit")
+                    .any(|it| it.as_u64().is_some_and(|it| it < DELIVERY_LIMIT_MIN)))
+    }
+
     fn is_movable(&self) -> bool {
         !self.auto_delete
             && !self.name.starts_with("amq.")
@@ -194,6 +214,7 @@ async fn add_rabbitmq(
     cx: &Context,
     listed: Listed,
     from: Side,
+    reads_twice: bool,
 ) -> Result<(), String> {
     let mut queues: Vec<ListedQueue> = typed(listed.queues)?;
     all.streams =
@@ -203,7 +224,8 @@ async fn add_rabbitmq(
     }
     // They end with their connections at any broker.
     queues.retain(|it| !it.exclusive);
-    let counts = count(cx, &Vec::from_iter(queues.iter().map(|it| it.name.as_str()))).await?;
+    let (counts, version) =
+        count(cx, &Vec::from_iter(queues.iter().map(|it| it.name.as_str()))).await?;
     for (queue, counts) in queues.into_iter().zip(counts) {
         let Some((messages, consumers)) = counts else { continue };
         if !queue.is_movable() {
@@ -212,6 +234,7 @@ async fn add_rabbitmq(
         }
         all.queues.push(OldQueue {
             kind: if queue.kind == "stream" { MoveKind::Stream } else { MoveKind::Queue },
+            needs_protocol: reads_twice && version >= Some(4) && queue.punishes_returns(),
             name: queue.name,
             messages: messages.into(),
             consumers,
@@ -412,7 +435,8 @@ impl OldBroker {
             ..Contents::default()
         };
         if let Some(listed) = aligned.listed {
-            add_rabbitmq(&mut all, &cx, listed, from).await?;
+            let reads_twice = self.address.options.get(PROTOCOL).is_none_or(|it| it == "auto");
+            add_rabbitmq(&mut all, &cx, listed, from, reads_twice).await?;
             return Ok(all);
         }
         let survey = self.survey().await?;
@@ -436,7 +460,7 @@ impl OldBroker {
     /// If the old broker fails.
     pub async fn count(&self, vhost: &str, names: &[&str]) -> Result<Vec<(u64, u32)>, String> {
         if !self.address.is_activemq {
-            let counts = count(&self.template(vhost).await?, names).await?.into_iter();
+            let counts = count(&self.template(vhost).await?, names).await?.0.into_iter();
             return Ok(counts.map(|it| it.map_or((0, 0), |it| (it.0.into(), it.1))).collect());
         }
         let mut all = Contents::default();
