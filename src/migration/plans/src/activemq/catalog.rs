@@ -36,7 +36,7 @@ const KNOWN: &[Known] = &[
         "dataDirectory dataDirectoryFile tmpDataDirectory schedulerDirectory schedulerDirectoryFile \
          persistenceAdapter persistenceFactory jobSchedulerStore tempDataStore",
         "Isthmus has its own store in data_dir, and a cluster instead of a shared store. Move the \
-         backlog with `isthmus migrate move`."),
+         backlog with `isthmus migrate start` or `move`."),
     known("broker", Changed, "persistent deleteAllMessagesOnStartup",
         "Isthmus always stores persistent messages, and keeps them at a restart."),
     known("broker", Changed, "systemUsage producerSystemUsage consumerSystemUsage",

@@ -172,7 +172,7 @@ fn queues(queues: &[Value], origin: &Origin, plan: &mut Plan) {
         } else if messages > 0 {
             let consumers = queue["consumers"].as_u64().unwrap_or_default();
             let detail = format!(
-                "messages: {messages}, consumers: {consumers}; transfer it with `isthmus migrate move`"
+                "messages: {messages}, consumers: {consumers}; transfer it with `isthmus migrate start`"
             );
             plan.note(Outcome::Manual, origin.clone(), format!("backlog of {name}"), detail);
         }

@@ -93,7 +93,8 @@ async function confirm(action, moves, onFinished) {
   function report(chosen, answers, wasForced) {
     const refused = answers.flatMap((answer, i) => answer instanceof ApiError ? [{ ...chosen[i], error: withoutOptions(answer.message) }] : [])
     const accepted = answers.length - refused.length
-    if (accepted > 0) announce(`${action.done}: ${chosen.length === 1 ? chosen[0].name : counted(accepted, 'move')}.`)
+    const done = action.name === 'rollback' && !chosen.some(isReversible) ? 'Paused' : action.done
+    if (accepted > 0) announce(`${done}: ${chosen.length === 1 ? chosen[0].name : counted(accepted, 'move')}.`)
     if (accepted > 0 && action.name === 'finish') onFinished?.()
     refreshNow()
     if (refused.length === 0) return

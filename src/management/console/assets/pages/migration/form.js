@@ -1,24 +1,17 @@
 // The dialog that starts moves.
 
 import { change, path } from '../../api.js'
-import { el, field, fill, link } from '../../dom.js'
+import { el, field, link } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { refreshNow } from '../../poll.js'
-import { actions, button } from '../../ui/button.js'
-import { notice } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
-import { choice, optional, pairsField, picker, row, section, vhostField } from '../../ui/form.js'
+import { choice, optional, picker, row, section, vhostField } from '../../ui/form.js'
 import { withoutSecrets } from '../../ui/secrets.js'
+import { bridgeOptions, input, lines, passwordFields, previewSection } from './fields.js'
 import { withoutOptions } from './model.js'
 import { isAccepted, resultsTable } from './results.js'
-import { working } from './switch-off.js'
 
 /** @typedef {import('./results.js').Result} Result */
-
-/** @param {import('../../dom.js').Attributes} attributes */
-const input = (attributes) => el('input', { autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false', ...attributes })
-
-const passwordInput = () => input({ type: 'password', autocomplete: 'new-password' })
 
 /** @param {Result[]} results @param {string} done */
 function showResults(results, done) {
@@ -27,31 +20,11 @@ function showResults(results, done) {
   refreshNow()
 }
 
-/** Shows what the form would do, until one of its fields changes. @param {() => Promise<Result[]>} request */
-function previewSection(request) {
-  const result = el('div', { 'aria-live': 'polite' })
-  const show = (/** @type {Node} */ content) => {
-    fill(result, content)
-    start.form?.addEventListener('input', () => fill(result), { once: true })
-    result.scrollIntoView({ block: 'start' })
-  }
-  const start = button('Preview', async () => {
-    if (!start.form?.reportValidity()) return
-    const progress = working('Checking both brokers')
-    show(progress)
-    const content = await request().then((results) => resultsTable(results, 'Ready'), (error) => notice('danger', withoutOptions(error.message)))
-    if (progress.isConnected) show(content)
-  })
-  const node = section('Preview', el('p', { class: 'muted' }, 'Tests the connection and lists the moves, without changing anything.'),
-    actions(start), result)
-  return { node, show }
-}
-
 export async function startMoves() {
   const vhost = await vhostField()
   const from = input({ required: true, placeholder: 'tcp://admin@old-broker:61616' })
   const management = input({ placeholder: 'http://admin@old-broker:8161' })
-  const [password, managementPassword] = [passwordInput(), passwordInput()]
+  const passwords = passwordFields()
   const names = el('textarea', { rows: 3, required: true, autocapitalize: 'none', spellcheck: 'false' })
   const namesField = field('Names', names, 'One per line: queues or MQTT topic filters. From ActiveMQ also topic://NAME, ' +
     'client://CLIENT_ID for durable subscriptions, and scheduler:// for scheduled messages.')
@@ -65,27 +38,26 @@ export async function startMoves() {
   ], 'move')
   const owner = picker('Subscription owner', () => 'users', { hint: 'The user that durable subscribers log in as on this broker.' })
   const [streamPort, streamConsumers] = [input({ type: 'number', min: 1, max: 65_535 }), input({})]
-  const options = pairsField('bridge option')
+  const options = bridgeOptions('More keys for the bridges, such as aws-credentials.')
 
   /** @param {(password: string) => string} secret */
   function body(secret) {
     const all = scope.value() === 'all'
-    const pairs = options.value().map(({ name, value }) => [name, ['true', 'false'].includes(value) ? value === 'true' : value])
     return {
       from: from.value.trim().split(/\s+/),
-      password: password.value ? secret(password.value) : undefined,
       management: management.value.trim() || undefined,
-      management_password: managementPassword.value ? secret(managementPassword.value) : undefined,
-      ...all ? { all } : { names: names.value.split('\n').map((name) => name.trim()).filter(Boolean) },
+      ...passwords.value(secret),
+      ...all ? { all } : { names: lines(names) },
       prepare: mode.value() === 'prepare' || undefined,
       owner: owner.value() || undefined,
       stream_port: Number(streamPort.value) || undefined,
       stream_consumers: streamConsumers.value.match(/\S+/g) ?? undefined,
-      options: pairs.length > 0 ? Object.fromEntries(pairs) : undefined,
+      options: options.value(),
     }
   }
 
-  const preview = previewSection(async () => change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text)))
+  const preview = previewSection('Tests the connection and lists the moves, without changing anything.',
+    async () => [resultsTable(await change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text)), 'Ready')])
 
   /** If nothing has started, the form stays open to be corrected. @param {Result[]} results */
   function whyNoneStarted(results) {
@@ -104,13 +76,12 @@ export async function startMoves() {
         row(field('URI', from, 'tcp:// or ssl:// for ActiveMQ, amqp(s):// for RabbitMQ, mqtt(s):// for Mosquitto, or an SQS ' +
           'queue URL without the queue’s name. Separate a failover pair with a space.'),
         field('Management URL', management, 'Optional: RabbitMQ’s management API or ActiveMQ’s Jolokia, to list queues and clients.')),
-        row(field('Password', password, 'For the user in the URI.'),
-          field('Management password', managementPassword, 'Only if it differs from the password.'))),
+        passwords.node),
       section('What to move', scope.node, namesField, mode.node, row(owner.node, vhost.node)),
       optional('RabbitMQ streams', false, row(
         field('Stream port', streamPort, 'Keeps timestamps. By default the one that RabbitMQ reports.'),
         field('Stream consumers', streamConsumers, 'Their stored offsets are copied. Separate them with spaces.'))),
-      optional('Bridge options', false, el('p', { class: 'muted' }, 'More keys for the bridges, such as aws-credentials.'), options.node),
+      options.node,
       preview.node,
     ],
     requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),

@@ -1,4 +1,4 @@
-// The list of moves from old brokers.
+// The Migration page: the migration of a whole broker, and the list of manual moves.
 
 import { get } from '../../api.js'
 import { el, link } from '../../dom.js'
@@ -9,16 +9,17 @@ import { localList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { may } from '../../user.js'
 import { actionButtons } from './actions.js'
-import { migrationSection, startMigration } from './following.js'
 import { startMoves } from './form.js'
 import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf, withoutOptions } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
 import { rehearsalCard } from './rehearsal.js'
+import { startMigration } from './start.js'
 import { switchOffCard } from './switch-off.js'
+import { migrationSection } from './whole-broker.js'
 
 const PUBLISHERS_SHOWN = 3
 
-const HEADING = { title: 'Migration', description: 'Move messages from ActiveMQ, RabbitMQ, Mosquitto or SQS to this broker, and back.' }
+const HEADING = { title: 'Migration', description: 'Migrate a whole RabbitMQ or ActiveMQ, or move single queues, also from Mosquitto and SQS.' }
 
 /** @type {{ name: string, label: string, has: (move: Api.MoveStatus) => boolean }[]} */
 const FILTERS = [
@@ -85,8 +86,9 @@ export function migration() {
   if (!may('monitoring')) return { ...HEADING, content: locked() }
   const canAct = may('administrator')
   const start = () => button('Move from an old broker', startMoves, { icon: 'plus', tag: 'administrator' })
-  const migrate = () => button('Migrate a whole broker', startMigration, { kind: 'primary', icon: 'arrow', tag: 'administrator' })
-  const following = migrationSection()
+  const moveButton = start()
+  const migrateButton = button('Migrate a whole broker', () => startMigration(), { kind: 'primary', icon: 'arrow', tag: 'administrator' })
+  const wholeBroker = migrationSection()
   const [notices, numbers, switchOff] = [slot(), stats(), switchOffCard()]
   switchOff.hidden = numbers.node.hidden = true
   const rehearsal = rehearsalCard()
@@ -99,14 +101,17 @@ export function migration() {
   async function load({ kind }) {
     /** @type {Api.MoveStatus[]} */
     const moves = await get('migrations')
-    const followed = new Set((await following.refresh()).map(({ vhost, name }) => JSON.stringify([vhost, name])))
-    const others = moves.filter(({ vhost, name }) => !followed.has(JSON.stringify([vhost, name])))
-    list.node.hidden = followed.size > 0 && others.length === 0
+    const state = (await wholeBroker.refresh())?.state
+    const isMigrating = state !== undefined && state !== 'finished'
+    migrateButton.hidden = isMigrating
+    moveButton.hidden = isMigrating && state !== 'serving'
+    list.node.hidden = state !== undefined && moves.length === 0
     if (canAct) await rehearsal.refresh()
     notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
-    switchOff.hidden = numbers.node.hidden = moves.length === 0
+    numbers.node.hidden = moves.length === 0
+    switchOff.hidden = moves.length === 0 && state !== 'serving' && state !== 'finished'
     numbers.update(totals(moves))
-    return others.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
+    return moves.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
   }
 
   const list = localList({
@@ -135,5 +140,6 @@ export function migration() {
       'A move then transfers the messages, keeps forwarding new ones, and can be rolled back.') }),
   })
   list.node.classList.add('moves')
-  return { ...HEADING, actions: [start(), migrate()], ...explained({ content: [notices.node, numbers.node, following.node, switchOff, list.node, rehearsal.node], refresh: list.refresh }) }
+  return { ...HEADING, actions: [moveButton, migrateButton],
+    ...explained({ content: [wholeBroker.node, notices.node, numbers.node, switchOff, list.node, rehearsal.node], refresh: list.refresh }) }
 }

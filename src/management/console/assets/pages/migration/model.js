@@ -1,8 +1,8 @@
 // Moves as the API reports them, and how their states and counts are shown. `null` means unknown.
 
 import { el } from '../../dom.js'
-import { count } from '../../format.js'
-import { status } from '../../ui/badge.js'
+import { count, rate } from '../../format.js'
+import { protocolOf, status } from '../../ui/badge.js'
 import { card, emptyState } from '../../ui/card.js'
 
 /** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone, meaning: string]>} */
@@ -61,6 +61,13 @@ export function progress(move) {
     el('progress', { 'aria-label': `Progress of ${move.name}`, max: 1, value: total ? (moved / total).toFixed(3) : 1 }),
     el('small', {}, `${count(moved)} of ${count(total)}`))
 }
+
+/** Pauses can be shorter than a second. @param {number} ms */
+export const pauseText = (ms) => `${rate(ms / 1_000)} s`
+
+/** @param {Api.RelayRoute[]} routes */
+export const routeList = (routes) => el('ul', { class: 'relay-routes' }, ...routes.map(({ protocol, host, port, tls }) =>
+  el('li', {}, `${protocolOf(protocol).name} to ${host.includes(':') ? `[${host}]` : host}:${port}${tls ? ' with TLS' : ''}`)))
 
 /** The content for users who may not see moves. */
 export const locked = () => [card({}, emptyState({ icon: 'lock', title: 'Requires the monitoring tag' }))]
