@@ -1,4 +1,4 @@
-// The Migration page. At the old broker, the queue MARKUP has 7 messages, and `invoices` has a consumer.
+// Manual moves on the Migration page. At the old broker, the queue MARKUP has 7 messages, and `invoices` has a consumer.
 // `undeclared` exists only there.
 
 import assert from 'node:assert/strict'
@@ -56,28 +56,4 @@ test('task: moves are previewed, started, finished by force, and rolled back', a
   await row('Back to the old broker').waitFor()
   await page.getByRole('button', { name: 'Resume' }).waitFor()
   assert.deepEqual((await s.api('GET', 'migrations')).map((move) => move.name), [MARKUP])
-})
-
-test('task: a whole broker is migrated, and one direction is set by hand', async () => {
-  const { page, dialog } = s
-  await open(page, 'migration')
-  await press('Migrate a whole broker')
-  await dialog.getByLabel('URI', { exact: true }).fill(process.env.ISTHMUS_TEST_OLD_BROKER)
-  await dialog.getByLabel('Password', { exact: true }).fill('guest')
-  await dialog.getByLabel('Management URL', { exact: true }).fill(process.env.ISTHMUS_TEST_OLD_MANAGEMENT)
-  await press('Check')
-  await dialog.getByText('3 queues in 1 virtual host').waitFor()
-  await press('Start migration')
-  await row('undeclared', 'Not forwarded').waitFor()
-  await checkPage(page)
-  await press('Move here undeclared')
-  await press('Move here')
-  await row('undeclared', 'To this broker', 'Set by an operator').waitFor()
-
-  await press('Finish migration')
-  await press('Finish')
-  await dialog.getByText('is still needed').waitFor()
-  await dialog.getByLabel('Finish anyway').check()
-  await press('Try again')
-  await page.getByText(/The migration from .* is finished/).waitFor()
 })
