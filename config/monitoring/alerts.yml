@@ -230,7 +230,7 @@ groups:
           summary: "Bridges that are falling behind, paused with a backlog, or in a loop: {{ $value }}"
           description: *details
       - alert: IsthmusMigrationNeedsAttention
-        expr: isthmus_findings{kind=~"migration_failing|migration_drift", severity!="note"} > 0
+        expr: isthmus_findings{kind="migration_failing", severity!="note"} > 0
         for: 5m
         labels: *by_severity
         annotations:

@@ -44,7 +44,7 @@ def test_manual_moves(tmp_path):
 @pytest.mark.browser
 @pytest.mark.timeout(180)
 def test_a_cutover(tmp_path):
-    with Member(tmp_path / "old") as old, Member(tmp_path / "new") as new, old.channel() as channel:
+    with Member(tmp_path / "old") as old, Member(tmp_path / "new") as new:
         old.declare(MARKUP)
         old.publish(MARKUP, [b"order"] * 7)
         run_browser_test("cutover", old, new)

@@ -30,6 +30,8 @@ const EFFECTS_TO_SQS = {
   finish: 'Finishing stops forwarding between this broker and SQS, and deletes the counts and checksums. Idle producers are not detected.',
 }
 
+const HARM = 'If you force it, messages may be lost, reordered, or duplicated without being marked.'
+
 /** @type {Action[]} */
 const ACTIONS = [{
   name: 'rollback', label: 'Roll back', icon: 'undo', done: 'Rollback started',
@@ -39,17 +41,19 @@ const ACTIONS = [{
     : kind === 'topic'
       ? 'A topic’s messages are forwarded in both directions, so its clients can use either broker. Retained messages are sent back.'
       : 'Moves of streams, durable subscriptions and scheduled messages are only paused. Messages that are already here stay here.',
-  force: { label: 'Force rollback', risk: 'If you force the rollback, messages may be duplicated without being marked.' },
+  force: { label: 'Force rollback', risk: HARM },
 }, {
   name: 'resume', label: 'Start', icon: 'play', done: 'Started',
   appliesTo: (move) => move.state === 'prepared',
   effect: () => 'Forwarding to the old broker stops, and its messages are moved to this broker. Switch the consumers first.',
+  force: { label: 'Force start', risk: HARM },
 }, {
   name: 'resume', label: 'Resume', icon: 'play', done: 'Resumed',
   appliesTo: (move) => move.direction === 'back' && move.state !== 'prepared' || move.state === 'paused',
   effect: ({ direction }) => direction === 'back'
     ? 'The rollback stops, and messages are moved from the old broker to this broker again.'
     : 'Messages are moved from the old broker to this broker again.',
+  force: { label: 'Force resume', risk: HARM },
 }, {
   name: 'finish', label: 'Finish', icon: 'check', done: 'Finished',
   appliesTo: () => true,

@@ -5,7 +5,7 @@ import { el, field, link } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { refreshNow } from '../../poll.js'
 import { ask, inform } from '../../ui/dialog.js'
-import { choice, optional, picker, row, section, vhostField } from '../../ui/form.js'
+import { checkbox, choice, optional, picker, row, section, vhostField } from '../../ui/form.js'
 import { withoutSecrets } from '../../ui/secrets.js'
 import { bridgeOptions, input, lines, passwordFields, previewSection } from './fields.js'
 import { withoutOptions } from './model.js'
@@ -38,6 +38,7 @@ export async function startMoves() {
   ], 'move')
   const owner = picker('Subscription owner', () => 'users', { hint: 'The user that durable subscribers log in as on this broker.' })
   const [streamPort, streamConsumers] = [input({ type: 'number', min: 1, max: 65_535 }), input({})]
+  const force = checkbox('Also create moves that are known to do harm', { hint: 'Messages may be lost, reordered or duplicated.' })
   const options = bridgeOptions('More keys for the bridges, such as aws-credentials.')
 
   /** @param {(password: string) => string} secret */
@@ -49,6 +50,7 @@ export async function startMoves() {
       ...passwords.value(secret),
       ...all ? { all } : { names: lines(names) },
       prepare: mode.value() === 'prepare' || undefined,
+      force: force.value() || undefined,
       owner: owner.value() || undefined,
       stream_port: Number(streamPort.value) || undefined,
       stream_consumers: streamConsumers.value.match(/\S+/g) ?? undefined,
@@ -77,7 +79,7 @@ export async function startMoves() {
           'queue URL without the queue’s name. Separate a failover pair with a space.'),
         field('Management URL', management, 'Optional: RabbitMQ’s management API or ActiveMQ’s Jolokia, to list queues and clients.')),
         passwords.node),
-      section('What to move', scope.node, namesField, mode.node, row(owner.node, vhost.node)),
+      section('What to move', scope.node, namesField, mode.node, row(owner.node, vhost.node), force.node),
       optional('RabbitMQ streams', false, row(
         field('Stream port', streamPort, 'Keeps timestamps. By default the one that RabbitMQ reports.'),
         field('Stream consumers', streamConsumers, 'Their stored offsets are copied. Separate them with spaces.'))),

@@ -72,5 +72,22 @@ export const routeList = (routes) => el('ul', { class: 'relay-routes' }, ...rout
 /** The content for users who may not see moves. */
 export const locked = () => [card({}, emptyState({ icon: 'lock', title: 'Requires the monitoring tag' }))]
 
-/** The broker's messages name CLI options in parentheses, which do not apply here. @param {string} text */
-export const withoutOptions = (text) => text.replace(/ \((--|`migrate )[^)]*\)/g, '').replace(/(`?)--option /g, 'the bridge option $1')
+/** The broker's messages name commands and options, and the console has controls for them. @type {[RegExp, string][]} */
+const WORDING = [
+  [/ \((--|`(isthmus )?migrate )[^)]*\)/g, ''],
+  [/(`?)--option /g, 'the bridge option $1'],
+  [/`isthmus migrate start` (switches the whole broker without this harm), and --force accepts it/, 'A migration $1'],
+  [/[Rr]epeat `isthmus migrate start` with/g, 'change the migration’s settings to use'],
+  [/`isthmus migrate start` resumes it/, 'change its settings to resume it'],
+  [/(run|use) `isthmus migrate cutover`/, 'cut over'],
+  [/`isthmus migrate cutover`/, 'a cutover'],
+  [/ with `isthmus migrate (move|finish NAME)`/, ''],
+  [/start with --no-relay/, 'select “Refuse them”'],
+  [/(with|use) --relay( and)?/, '$1 “Listeners of the old broker”$2'],
+  [/--stream-consumer/, '“Stream consumers”'],
+  [/repeat (this|it) with --force/, 'select “End the pause”'],
+  [/(or delete them, or) use --force/, '$1 finish without any check'],
+]
+
+/** @param {string} text */
+export const withoutOptions = (text) => WORDING.reduce((result, [pattern, words]) => result.replace(pattern, words), text)

@@ -93,3 +93,11 @@ export const endPause = (direction) => ask({
   check: (/** @type {Api.SwitchResult[]} */ [{ switched }]) => switched ? null : `The ${direction} was refused. The same broker is still in charge.`,
   then: ([answer]) => reportSwitch(direction, answer),
 })
+
+/** A rollback before the cutover, which only lets the migration finish without one. */
+export const abandon = () => ask({
+  title: 'Abandon the migration?', action: 'Abandon', done: 'The old broker stays in charge.', reword: withoutOptions,
+  content: [el('p', {}, 'The old broker stays in charge, and no client is disconnected. Point your applications at it, and then finish the migration. ' +
+    'Until then, you can still cut over.')],
+  requests: () => [{ method: 'POST', path: 'migration/rollback', body: {} }],
+})

@@ -11,11 +11,14 @@ import { resultArea } from './fields.js'
 import { finishMigration } from './finish.js'
 import { pauseText, routeList, withoutOptions } from './model.js'
 import { startMigration } from './start.js'
-import { endPause, switchBrokers } from './switch.js'
+import { abandon, endPause, switchBrokers } from './switch.js'
 
 /** @type {Record<Api.MigrationState, [label: string, tone: import('../../ui/badge.js').Tone]>} */
 const STATES = { relaying: ['Old broker in charge', 'info'], 'cutting over': ['Cutting over', 'warning'], serving: ['This broker in charge', 'ok'],
   'rolling back': ['Rolling back', 'warning'], finished: ['Finished', 'ok'] }
+
+/** @param {Api.MigrationStatus} migration */
+const isPausing = ({ state }) => state === 'cutting over' || state === 'rolling back'
 
 /** @param {Api.MigrationStatus} migration */
 function meaning({ state, relay, rolled_back: isRolledBack }) {
@@ -46,14 +49,15 @@ export function migrationSection() {
   const check = () => result.load(async () => [...checkReport(await change('POST', 'migration/check', {})),
     el('p', { class: 'muted' }, `Checked at ${new Date().toLocaleTimeString()}.`)])
 
-  /** @type {[label: string, states: Api.MigrationState[], press: () => unknown, kind?: 'primary'][]} */
+  /** @type {[label: string, applies: () => boolean, press: () => unknown, kind?: 'primary'][]} */
   const steps = [
-    ['Check the cutover', ['relaying'], check],
-    ['Cut over', ['relaying'], () => switchBrokers('cutover'), 'primary'],
-    ['End the pause', ['cutting over', 'rolling back'], () => endPause(latest.state === 'cutting over' ? 'cutover' : 'rollback')],
-    ['Roll back', ['relaying', 'serving'], () => switchBrokers('rollback')],
-    ['Finish migration', ['relaying', 'serving'], () => finishMigration(latest)],
-    ['Change settings', ['relaying', 'cutting over', 'serving', 'rolling back'], () => startMigration(latest)],
+    ['Check the cutover', () => latest.state === 'relaying', check],
+    ['Cut over', () => latest.state === 'relaying', () => switchBrokers('cutover'), 'primary'],
+    ['End the pause', () => isPausing(latest) && latest.error !== null, () => endPause(latest.state === 'cutting over' ? 'cutover' : 'rollback')],
+    ['Roll back', () => latest.state === 'serving', () => switchBrokers('rollback')],
+    ['Abandon', () => latest.state === 'relaying' && !latest.rolled_back, abandon],
+    ['Finish migration', () => !isPausing(latest), () => finishMigration(latest)],
+    ['Change settings', () => true, () => startMigration(latest)],
   ]
   const buttons = steps.map(([label, , press, kind]) => button(label, press, { kind, tag: 'administrator' }))
   const toolbar = actions(...buttons)
@@ -67,11 +71,11 @@ export function migrationSection() {
     if (!migration) return null
     if (migration.state !== latest?.state) result.show()
     latest = migration
-    steps.forEach(([, states], i) => { buttons[i].hidden = !states.includes(migration.state) })
+    steps.forEach(([, applies], i) => { buttons[i].hidden = !applies() })
     toolbar.hidden = migration.state === 'finished'
     notices.update(
       migration.paused && notice('warning', 'No messages move, because this broker was restored or copied. Select “Change settings” to resume.'),
-      migration.error && notice('danger', el('b', {}, 'Messages cannot be moved'), el('p', {}, withoutOptions(migration.error))))
+      migration.error && notice('danger', el('b', {}, 'The migration is failing'), el('p', {}, withoutOptions(migration.error))))
     patch(summary, meaning(migration))
     details.update(facts(migration))
     return migration
