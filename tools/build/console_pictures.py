@@ -70,8 +70,8 @@ def of_mesh() -> None:
 
 
 def of_migration() -> None:
-    """One queue has a consumer at the old broker, one is full here, and one is rolled back."""
-    backlogs = {"emails": 9_000, "invoices": 0, "orders": 12_480, "payments": 2_150}
+    """The check of a cutover, while one client still connects to the old broker."""
+    backlogs = {"emails": 900, "invoices": 0, "orders": 12_480, "orders.dlq": 2_150}
     with (
         tempfile.TemporaryDirectory() as directory,
         Member(Path(directory) / "old") as old,
@@ -79,18 +79,11 @@ def of_migration() -> None:
         old.channel() as channel,
     ):
         for queue, count in backlogs.items():
-            limits = {"x_max_length": 5_000, "x_overflow": "reject-publish"}
-            new.declare(queue, **limits if queue == "emails" else {})
             old.declare(queue)
             old.publish(queue, [b"{}"] * count)
         channel.basic_consume("invoices", lambda *_: None)
         management = f"http://guest:guest@127.0.0.1:{old.ports['http']}"
-        request = {"from": [old.uri()], "management": management, "all": True}
-        new.api("POST", "migrations/{vhost}", request)
-        for queue in ("orders", "payments"):
-            new.wait_count(queue, backlogs[queue])
-        new.api("POST", "migrations/{vhost}/payments/rollback", {})
-        old.wait_count("payments", backlogs["payments"])
+        new.api("POST", "migration", {"from": [old.uri()], "management": management})
         address = f"http://127.0.0.1:{new.ports['http']}/"
         subprocess.run(screenshots(address, "migration"), check=True)
 

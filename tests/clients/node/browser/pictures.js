@@ -16,16 +16,20 @@ const DEMO = [
 const SCENARIOS = {
   demo: DEMO,
   mesh: [{ name: 'mesh', page: 'federation', colorScheme: 'light', isWhole: true }],
-  migration: [{ name: 'migration', page: 'migration', colorScheme: 'light', isWhole: true }],
+  migration: [{ name: 'migration', page: 'migration', colorScheme: 'light', checks: true, isWhole: true }],
 }
 
 const browser = await launch()
-for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of SCENARIOS[scenario]) {
+for (const { name, page: hash, colorScheme, width = 1360, opens, checks, isWhole } of SCENARIOS[scenario]) {
   const page = await visit(browser, address, { colorScheme, width })
   await page.setViewportSize({ width, height: 860 })
   await logIn(page)
   await open(page, hash)
   if (opens) await page.locator('.message-line button').first().click()
+  if (checks) {
+    await page.getByRole('button', { name: 'Check the cutover' }).click()
+    await page.getByText('Checked at').waitFor()
+  }
   if (isWhole) await page.setViewportSize({ width, height: await page.evaluate(() => document.body.scrollHeight) })
   await page.waitForTimeout(1_000)
   await page.screenshot({ path: join(directory, `console-${name}.png`) })
