@@ -24,7 +24,6 @@ export type AccessKind =
 /** `return` sends dead letters back to the queues, bridges or subscriptions that they came from. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
 export type FindingSeverity = 'urgent' | 'warning' | 'note'
-export type Attention = 'polling' | 'selective' | 'exclusive' | 'single-active' | 'grouped' | 'stream'
 export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted' | 'requested'
 /** What a block selects clients by. */
 export type BlockedBy = 'certificate' | 'client_id' | 'user' | 'address'
@@ -133,6 +132,16 @@ export type LinkKind =
   | 'exchange'
   /** A queue: the link takes messages while receivers wait here. */
   | 'queue'
+/**
+ * - `client`: a client connects to the old broker directly.
+ * - `login`: a relayed user could not log in here, or would lack a permission.
+ * - `drift`: a definition differs, and cannot be copied.
+ * - `busy`: a queue must be empty, and is not.
+ * - `pause`: the pause would exceed its limit.
+ * - `loss`: state that cannot move.
+ * - `setup`: something else that must be fixed first.
+ */
+export type ObstacleKind = 'client' | 'login' | 'drift' | 'busy' | 'pause' | 'loss' | 'setup'
 /** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
 export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
 export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
@@ -149,8 +158,6 @@ export type FlowNodeKind =
   | 'offline'
   /** The omitted nodes of a column. */
   | 'more'
-/** Where messages are forwarded to. Only topics have `both`. */
-export type FollowDirection = 'none' | 'here' | 'old' | 'both'
 /** A dead letter is a message with `deaths`, in any of these states. */
 export type MessageState = 'ready' | 'unacknowledged' | 'delayed' | 'gone'
 export type HealthCheck = {
@@ -217,8 +224,12 @@ export type MemoryTotal =
     }
   | number
 export type MessageEventKind = 'publish' | 'refuse' | 'deliver' | 'ack' | 'requeue' | 'reject' | 'dead_letter'
-/** It is `paused` after a restore, until it is started again. */
-export type MigrationState = 'running' | 'paused' | 'finished'
+export type RelayProtocol = 'amqp091' | 'amqp10' | 'mqtt' | 'stomp' | 'openwire' | 'stream'
+/**
+ * The old broker is in charge while it is `relaying`, and this one while it is `serving`. Clients wait
+ * during `cutting over` and `rolling back`.
+ */
+export type MigrationState = 'relaying' | 'cutting over' | 'serving' | 'rolling back' | 'finished'
 export type MoveDirection = 'forward' | 'back'
 /** What a move transfers. */
 export type MoveKind = 'queue' | 'stream' | 'topic' | 'subscriptions' | 'scheduled'
@@ -482,6 +493,14 @@ export interface AuditLogStatus {
   pending: number
   retention_seconds: number
 }
+export interface Backlog {
+  /** Whether it moves during the pause. */
+  first: boolean
+  messages: number
+  /** A queue, `client://CLIENT_ID` or `scheduler://`. */
+  name: string
+  vhost: string
+}
 export interface BackupSchedule {
   /** An absolute directory on the leader, or `s3://BUCKET/PREFIX`. */
   destination: string
@@ -619,8 +638,6 @@ export interface BridgeStatus {
   dest_topic?: string | null
   dest_topics?: string | null
   dest_uri?: string | null
-  /** Whether a migration pauses and resumes it as consumers change brokers. */
-  follows_consumers?: boolean
   /** A description of the source; absent if the definition is invalid. */
   from?: string | null
   /** Only while a Lambda function keeps failing. */
@@ -1778,21 +1795,54 @@ export interface FindingMute {
 }
 export interface FinishMigration {
   /**
-   * Delete the moves without any check.
+   * End it without any check. This broker then serves its clients, and no more messages move.
    *
    * @default false
    */
   force?: boolean
 }
 export interface FinishMigrationResult {
-  /** Whether backlogs are being moved for it. That ends a minute after the last request. */
+  /** The cutover that was missing. */
+  cutover: SwitchResult | null
+  /** Whether only backlogs remain that are being moved. */
   draining: boolean
   /** If it is false, repeat the request. */
   finished: boolean
-  /** Where the topic messages are that a forced finish has not forwarded. */
-  kept: string[]
-  /** The check of the old broker; null if it was forced, or all queues are rolled back. */
+  /** The check of the old broker; null if it was forced, or the old broker stays. */
   switch_off: SwitchOff | null
+}
+export interface SwitchResult {
+  /** Null if it was in charge already. */
+  check: SwitchCheck | null
+  /** The messages that were moved during the pause. */
+  messages: number
+  /** How long clients have waited; null if they were not disconnected. */
+  pause_ms: number | null
+  /** Whether the other broker is in charge now. Otherwise `check` says why not. */
+  switched: boolean
+}
+/** Whether the other broker could take over now. */
+export interface SwitchCheck {
+  /** The obstacles that the request has accepted. */
+  accepted: Obstacle[]
+  /** The largest backlogs. */
+  backlogs: Backlog[]
+  /** The messages that move during the pause, and those that follow afterwards. */
+  messages_first: number
+  messages_later: number
+  obstacles: Obstacle[]
+  /** An estimate of how long clients would wait. */
+  pause_seconds: number
+  /** Whether there is no obstacle. */
+  ready: boolean
+  /** What could not be checked. */
+  unchecked: string[]
+}
+export interface Obstacle {
+  advice: string
+  kind: ObstacleKind
+  /** What is wrong. `advice` says what to do, and is the same for all of a kind. */
+  text: string
 }
 /** Whether an old broker can be switched off. */
 export interface SwitchOff {
@@ -1870,22 +1920,6 @@ export interface FlowNode {
   type?: string | null
   /** The virtual host of a bridge. */
   vhost?: string | null
-}
-export interface FollowedQueue {
-  /** Why its consumers cannot move one at a time. */
-  attention: Attention[]
-  /** The counts are null if they are unknown. */
-  consumers_here: number | null
-  consumers_old: number | null
-  direction: FollowDirection
-  /** Whether an operator has set the direction. */
-  manual: boolean
-  messages_here: number | null
-  messages_old: number | null
-  name: string
-  /** Why its move cannot be created, turned or run, or can lose or duplicate messages. */
-  problem: string | null
-  vhost: string
 }
 /** A policy with `forward-to` that applies to the message. */
 export interface ForwardingStep {
@@ -2478,30 +2512,44 @@ export interface MessageTotals {
 }
 /** What starting a migration would do. */
 export interface MigrationPreview {
-  /** The most bridges that they need, and how many this broker has room for. */
-  bridges: number
-  bridges_available: number
-  /** The queues, exchanges and bindings that would be created at each broker. */
-  copies_here: number
-  copies_old: number
   /** The old broker's scheme, host and port. */
   from: string
-  hold_seconds: number
   queues: number
-  topics: number
+  relay: RelayRoute[]
   vhosts: number
-  /** What can go wrong later, and how to avoid it. */
+  /** The listeners of the old broker that cannot be relayed to, each with the reason. */
   warnings: string[]
 }
+/** Where the clients of one protocol are relayed to. */
+export interface RelayRoute {
+  host: string
+  port: number
+  protocol: RelayProtocol
+  tls: boolean
+}
 export interface MigrationStatus {
-  /** Why directions are not being updated, or definitions not copied. */
+  /** Why messages cannot be moved. */
   error: string | null
   finished: number | null
   /** The old broker's scheme, host and port. */
   from: string
-  hold_seconds: number
-  /** From ActiveMQ also `topic://NAME` and `client://CLIENT_ID`. */
-  queues: FollowedQueue[]
+  /** How long clients waited during the latest cutover or rollback. */
+  pause_ms: number | null
+  /**
+   * Whether it moves no messages, because this broker was restored or copied. Starting it again
+   * resumes it.
+   */
+  paused: boolean
+  /** Empty if a load balancer switches the clients. */
+  relay: RelayRoute[]
+  relayed_connections: number
+  /**
+   * The messages that were last seen at the broker that is not in charge; null before the first
+   * cutover, and until they have been counted.
+   */
+  remaining: number | null
+  /** Whether a rollback has put the old broker in charge. */
+  rolled_back: boolean
   /** In Unix milliseconds. */
   started: number
   state: MigrationState
@@ -3887,18 +3935,11 @@ export interface SqsSettings {
 }
 export interface StartMigration {
   /**
-   * The URI of RabbitMQ or ActiveMQ without a virtual host, or those of a failover pair.
+   * The URI of RabbitMQ or ActiveMQ without a virtual host, or those of its nodes.
    *
    * @default []
    */
   from?: string[]
-  /**
-   * How long a queue must be without consumers at a broker before its messages leave that
-   * broker; by default 30.
-   *
-   * @default null
-   */
-  hold_seconds?: number | null
   /**
    * The URI of its management API or Jolokia.
    *
@@ -3912,7 +3953,13 @@ export interface StartMigration {
    */
   management_password?: string | null
   /**
-   * More keys for the bridges.
+   * Refuse clients until the cutover, because a load balancer switches them.
+   *
+   * @default false
+   */
+  no_relay?: boolean
+  /**
+   * More keys for the bridges that move backlogs.
    *
    * @default {}
    */
@@ -3923,6 +3970,13 @@ export interface StartMigration {
    * @default null
    */
   password?: string | null
+  /**
+   * Listeners of the old broker that are not at the ports that it reports, such as
+   * `mqtts://rabbitmq.example:18883`.
+   *
+   * @default []
+   */
+  relay?: string[]
   /**
    * The virtual host that ActiveMQ moves to; by default `/`.
    *
@@ -3950,6 +4004,8 @@ export interface StartMoves {
    * @default false
    */
   all?: boolean
+  /** Also start a move that would lose, duplicate or reorder messages. */
+  force?: boolean
   /**
    * The old broker's URI, or those of a failover pair.
    *
@@ -4192,6 +4248,46 @@ export interface SupportBundle {
   /** The parts that could not be collected, with the reason. */
   missing: Record<string, string>
   parts: Record<string, unknown>
+}
+/** The terms of a cutover or a rollback. */
+export interface SwitchBrokers {
+  /**
+   * Leave behind the state that cannot move.
+   *
+   * @default false
+   */
+  accept_loss?: boolean
+  /**
+   * Ignore obstacles of the kinds `login`, `drift` and `busy`. While backlogs are being moved,
+   * end the pause at once.
+   *
+   * @default false
+   */
+  force?: boolean
+  /**
+   * Queues whose backlog follows after the pause, so that new messages can overtake it.
+   *
+   * @default []
+   */
+  later?: string[]
+  /**
+   * Refuse if clients would wait longer, by the estimate; by default 30.
+   *
+   * @default null
+   */
+  max_pause_seconds?: number | null
+  /**
+   * The user that durable subscribers log in as, for those that have not been seen.
+   *
+   * @default null
+   */
+  owner?: string | null
+  /**
+   * The consumer names whose stored offsets in RabbitMQ's streams are copied.
+   *
+   * @default []
+   */
+  stream_consumers?: string[]
 }
 export interface TagDeliveryStream {
   /** Tags to set; null removes one. */
@@ -4549,3 +4645,4 @@ export interface Page<Row> {
   page_size: number
   total_count: number
 }
+
