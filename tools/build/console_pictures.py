@@ -70,18 +70,16 @@ def of_mesh() -> None:
 
 
 def of_migration() -> None:
-    """The check of a cutover, while one client still connects to the old broker."""
+    """The check of a cutover that is ready."""
     backlogs = {"emails": 900, "invoices": 0, "orders": 12_480, "orders.dlq": 2_150}
     with (
         tempfile.TemporaryDirectory() as directory,
         Member(Path(directory) / "old") as old,
         Member(Path(directory) / "new") as new,
-        old.channel() as channel,
     ):
         for queue, count in backlogs.items():
             old.declare(queue)
             old.publish(queue, [b"{}"] * count)
-        channel.basic_consume("invoices", lambda *_: None)
         management = f"http://guest:guest@127.0.0.1:{old.ports['http']}"
         new.api("POST", "migration", {"from": [old.uri()], "management": management})
         address = f"http://127.0.0.1:{new.ports['http']}/"

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 
 import amqplib from 'amqplib'
 
@@ -14,6 +15,8 @@ const waitForState = (label) => s.page.locator('main .badge', { hasText: label }
 
 /** Opens a dialog, waits for its check, and confirms it. */
 async function switchBrokers(action, state) {
+  // The old broker may still list a connection that has just closed.
+  while (!(await s.api('POST', 'migration/check', {})).ready) await setTimeout(100)
   await press(action)
   await s.dialog.getByText('Ready', { exact: true }).waitFor()
   await press(action)
