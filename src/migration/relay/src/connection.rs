@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use isthmus_api::migrations::cutover::{RelayProtocol, RelayRoute};
 use isthmus_broker::cluster::peer::relay;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, Stream};
 use isthmus_front::whole_frames::WholeFrames;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::upstream::{Dialled, is_loopback};
@@ -20,6 +22,9 @@ use crate::{Handshake, Relay, Upstreams};
 
 /// How long the old broker may take to read the client's last bytes and close the connection.
 const LAST_BYTES: Duration = Duration::from_secs(1);
+
+/// More than the first frame of the stream protocol.
+const FIRST_BYTES_MAX: u64 = 4 << 10;
 
 /// A client that is to be relayed.
 pub struct Client {
@@ -71,6 +76,7 @@ impl Ticket {
             }
         };
         tracing::debug!(peer = %peer.address, local = ?self.local, "relaying a client to the old broker");
+        stream = with_first_bytes_joined(stream);
         if is_websocket && protocol == RelayProtocol::Stomp {
             stream = Stream::new(WholeFrames::new(stream));
         }
@@ -189,6 +195,15 @@ impl Ticket {
         // Before the socket is closed, and another connection can get its port.
         self.set_socket(None);
     }
+}
+
+/// Detecting the protocol has split the client's first frame. RabbitMQ's stream listener closes a
+/// connection whose first frame arrives in pieces.
+fn with_first_bytes_joined(mut stream: Stream) -> Stream {
+    let (mut first, mut limited) = (Vec::new(), (&mut stream).take(FIRST_BYTES_MAX));
+    // After an error or the end, the next read ends too.
+    let _ended = unconstrained(limited.read_to_end(&mut first)).now_or_never();
+    stream.preceded_by(first.into())
 }
 
 impl Drop for Ticket {
