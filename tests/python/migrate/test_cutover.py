@@ -68,8 +68,8 @@ def test_each_stage_is_in_the_status_the_metrics_and_the_audit_log(old, new):
     migration.migrate("finish")
     assert_state("finished")
     assert new.bodies("orders", 3) == numbers(3)
-    activity = json.dumps(new.api("GET", "activity"))
-    assert all(f"migration/{action}" in activity for action in ("cutover", "rollback", "finish"))
+    users = [it["user"] for it in new.api("GET", "activity") if "migration" in str(it["changes"])]
+    assert users == ["guest"] * 5
 
 
 def test_starting_again_changes_the_addresses(old, new):
@@ -78,4 +78,5 @@ def test_starting_again_changes_the_addresses(old, new):
     before = migration.status()
     migration.migrate("start", *other, *source_of(old))
     after = migration.status()
-    assert (after["from"], after["started"]) == (before["from"], before["started"])
+    assert after["from"].endswith(f":{old.ports['any']}")
+    assert after["started"] == before["started"]

@@ -62,7 +62,7 @@ def test_a_subscribers_backlog_moves_here_but_prevents_a_rollback(new, migration
     assert read(new, 5) == numbers(5, 10)
 
     send(new, "/topic/prices", numbers(5, 15))
-    migration.wait_no_direct_client()
+    migration.cut_over()
     migration.migrate("finish")
     assert "switched off? yes" in migration.migrate("status", "--switch-off")
     assert read(new, 5) == numbers(5, 15)

@@ -10,10 +10,15 @@ import pytest
 import systems_jms
 import systems_rabbitmq
 from cutovers import Migration, OldRabbitMq, PlannedCluster, source_of
-from old_activemq import OldActiveMq
+from old_activemq import OldActiveMq, xml_with
 from systems import migrate_there_and_back
 
 pytestmark = [pytest.mark.migration_peers, pytest.mark.timeout(600)]
+
+# Otherwise ActiveMQ itself reorders a group when two consumers lose their connections together.
+STRICT_ORDER = """<destinationPolicy><policyMap><policyEntries>
+  <policyEntry queue="grouped" strictOrderDispatch="true"/>
+</policyEntries></policyMap></destinationPolicy>"""
 
 
 @pytest.mark.rabbitmq4
@@ -35,7 +40,7 @@ def test_six_systems_leave_rabbitmq(tmp_path):
 
 def test_three_jms_systems_leave_activemq(tmp_path):
     with (
-        OldActiveMq(tmp_path / "old") as old,
+        OldActiveMq(tmp_path / "old", xml_with(STRICT_ORDER)) as old,
         closing(systems_jms.Systems(old, tmp_path)) as systems,
         PlannedCluster(tmp_path, old.conf) as cluster,
     ):
