@@ -1,6 +1,4 @@
-//! How applications receive from a queue. A migration decides by this where its messages go.
-
-use std::time::Duration;
+//! How applications receive from a queue. Moves and cutovers decide by this what is safe.
 
 use isthmus_model::QueueId;
 
@@ -11,8 +9,6 @@ use super::Dispatcher;
 pub struct Receivers {
     /// Its consumers, and one for any requests that wait for a lease.
     pub consumers: u32,
-    /// The time since a message was last requested without a consumer, as by `basic.get`.
-    pub polled_ago: Option<Duration>,
     /// Whether a consumer has a selector.
     pub is_selective: bool,
     /// Whether a consumer has the queue for itself.
@@ -33,11 +29,10 @@ impl Dispatcher {
         let queue = self.queues.get(id)?;
         let all = || queue.consumers.iter().map(|key| &self.consumers[key]);
         let has_takers = queue.leased().is_some_and(|leased| !leased.takers.is_empty());
-        let (options, stats, now) = (queue.options(), queue.stats(), self.turn.clock.monotonic);
+        let (options, stats) = (queue.options(), queue.stats());
         Some(Receivers {
             consumers: all().filter(|it| it.is_application()).count() as u32
                 + u32::from(has_takers),
-            polled_ago: queue.rare().and_then(|rare| rare.polled_at).map(|at| now.since(at)),
             is_selective: all().any(|it| it.is_application() && it.filter.is_some()),
             is_exclusive: queue.is_exclusive
                 || queue.sole_consumer().is_some_and(|key| self.consumers[key].is_application()),

@@ -39,7 +39,8 @@ async fn await_counts(
     brokers: &impl Brokers,
     at: Side,
     snapshot: &mut Snapshot,
-    (chosen, is_pending): (fn(&Backlog) -> bool, fn(&Backlog) -> bool),
+    chosen: fn(&Backlog) -> bool,
+    is_pending: fn(&Backlog) -> bool,
     within: Duration,
 ) -> Result<(), String> {
     let deadline = Instant::now() + within;
@@ -77,8 +78,8 @@ async fn prepare(
         }
     }
     if !terms.force {
-        let filled = (Backlog::must_be_empty as _, (|it: &Backlog| it.messages > 0) as _);
-        await_counts(brokers, from, &mut snapshot, filled, EMPTY_WITHIN).await?;
+        let is_filled = |it: &Backlog| it.messages > 0;
+        await_counts(brokers, from, &mut snapshot, Backlog::must_be_empty, is_filled, EMPTY_WITHIN).await?;
     }
     Ok(snapshot)
 }
@@ -99,7 +100,7 @@ async fn settle(brokers: &impl Brokers, from: Side, before: &Snapshot) -> Result
     now.inherit(before);
     // A queue gets its unacknowledged messages back when it notices that their consumer has gone.
     let consumed: fn(&Backlog) -> bool = |it| it.consumers > 0;
-    await_counts(brokers, from, &mut now, (consumed, consumed), GONE_WITHIN).await?;
+    await_counts(brokers, from, &mut now, consumed, consumed, GONE_WITHIN).await?;
     let remaining = now.backlogs.iter().filter(|it| consumed(it));
     now.direct_clients.extend(remaining.map(|it| format!("a consumer of {}", it.key)));
     Ok(now)

@@ -1,6 +1,5 @@
 //! `[cluster]`: the nodes of a cluster.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -159,12 +158,8 @@ impl Cluster {
                 }
             }
             PeerTls::Off => {
-                let is_loopback = |addr: &ListenAddr| {
-                    let ip = addr.host.parse::<IpAddr>();
-                    ip.map_or(addr.host == "localhost", |ip| ip.to_canonical().is_loopback())
-                };
                 let mut addrs = self.nodes.0.iter().map(|node| &node.addr).chain(&self.listen.0);
-                if let Some(addr) = addrs.find(|addr| !is_loopback(addr)) {
+                if let Some(addr) = addrs.find(|addr| !addr.is_loopback()) {
                     let message = format!(
                         "may be \"off\" only on loopback, and {addr} is not a loopback address: \
                          traffic between nodes could be intercepted and modified"

@@ -150,8 +150,7 @@ fn warn_of_plain_text(config: &Config) {
     let plain = config.listeners.iter().filter(|each| !each.is_tls);
     for each in plain.filter(|each| has_passwords(each.listener.name)) {
         for addr in &each.addrs.0 {
-            let parsed = addr.host.parse::<std::net::IpAddr>();
-            if !parsed.map_or(addr.host == "localhost", |ip| ip.to_canonical().is_loopback()) {
+            if !addr.is_loopback() {
                 tracing::warn!(
                     listener = each.listener.name,
                     %addr,

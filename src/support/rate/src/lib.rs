@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn tokens_return_at_the_rate_up_to_the_burst() {
-        let mut bucket = TokenBucket::new(Rate::new(10.0, Some(3)).unwrap());
+        let mut bucket = TokenBucket::new(Rate::new(10.0, Some(3)).expect("a valid rate"));
         assert_eq!((bucket.available(ms(0)), bucket.wait(ms(0))), (3, ms(0)));
         bucket.take(3, ms(0));
         assert_eq!((bucket.available(ms(99)), bucket.wait(ms(99))), (0, ms(1)));
@@ -112,9 +112,9 @@ mod tests {
 
     #[test]
     fn a_new_rate_grants_no_new_burst() {
-        let mut bucket = TokenBucket::new(Rate::new(0.5, Some(4)).unwrap());
+        let mut bucket = TokenBucket::new(Rate::new(0.5, Some(4)).expect("a valid rate"));
         bucket.take(2, ms(0));
-        bucket.set_rate(Rate::new(100.0, None).unwrap());
+        bucket.set_rate(Rate::new(100.0, None).expect("a valid rate"));
         assert_eq!([0, 10, 1000].map(|at| bucket.available(ms(at))), [2, 3, 10]);
     }
 

@@ -35,7 +35,7 @@ pub(crate) use self::openwire::JmsSource;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
-pub(crate) use self::uri::{AMQP, HTTP, MQTT, OPENWIRE, Password, Uri};
+pub(crate) use self::uri::{AMQP, HTTP, MQTT, OPENWIRE, Password, Scheme, Uri};
 use crate::discard::Discard;
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;

@@ -22,6 +22,7 @@ use crate::api::findings::finding::{About, Finding, GRACE, Kind};
 use crate::api::findings::words::quoted;
 use crate::api::{Api, ApiError, ApiState};
 use crate::metrics::{Page, Type};
+use crate::resources::audit_log::Action;
 
 type Outcome<'a, T> = BoxFuture<'a, Result<T, CommandError>>;
 
@@ -85,6 +86,14 @@ fn read<T: DeserializeOwned>(body: Body<Unchecked<T>>) -> Result<T, ApiError> {
     Ok(request.map_err(|error| CommandError::Invalid(error.to_string()))?)
 }
 
+/// The stored stages alone do not show what was asked for, or what was accepted.
+fn audit(api: &Api, kind: &'static str, accepted: &[(&str, bool)]) {
+    let from = api.migration().ok().and_then(Migration::status).map(|it| it.from);
+    let accepted = accepted.iter().filter(|it| it.1).map(|it| format!(" ({})", it.0));
+    let Some(from) = from else { return };
+    api.audit(Action::Requested, kind, "", &(from + &String::from_iter(accepted)));
+}
+
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
@@ -126,6 +135,7 @@ pub(super) async fn cut_over(
     body: Body<Unchecked<SwitchBrokers>>,
 ) -> Result<Json<SwitchResult>, ApiError> {
     let (terms, operator) = (read(body)?, api.operator().await?);
+    audit(&api, "cutover", &[("force", terms.force), ("accept_loss", terms.accept_loss)]);
     Ok(Json(api.migration()?.cut_over(operator, terms).await?))
 }
 
@@ -139,6 +149,7 @@ pub(super) async fn roll_back(
         let text = "owner and stream_consumers apply only to a cutover";
         return Err(CommandError::Invalid(text.to_owned()).into());
     }
+    audit(&api, "rollback", &[("force", terms.force), ("accept_loss", terms.accept_loss)]);
     Ok(Json(api.migration()?.roll_back(operator, terms).await?))
 }
 
@@ -149,7 +160,11 @@ pub(super) async fn finish(
 ) -> Result<Json<FinishMigrationResult>, ApiError> {
     let FinishMigration { force } = read(body)?;
     let operators = [api.operator().await?, api.operator().await?];
-    Ok(Json(api.migration()?.finish(operators, force).await?))
+    let result = api.migration()?.finish(operators, force).await?;
+    if result.finished {
+        audit(&api, "end of migration", &[("force", force)]);
+    }
+    Ok(Json(result))
 }
 
 pub(crate) fn finding(api: &Api) -> Option<Finding> {

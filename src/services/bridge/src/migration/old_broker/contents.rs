@@ -336,16 +336,13 @@ async fn rabbitmq_connections(
             return None;
         }
         let label = label.map(|it| format!(" ({it})")).unwrap_or_default();
-        Some(match name.split_once(" -> ") {
-            Some((at, _)) => OldConnection {
-                address: socket_address(at),
-                text: format!("user '{user}' at {at}{label}"),
-            },
-            None => OldConnection {
-                address: None,
-                text: format!("a shovel, link or plugin of the old broker{label}"),
-            },
-        })
+        let at = name.split(" -> ").next().unwrap_or_default();
+        // RabbitMQ names its internal connections after their processes.
+        let text = match at.starts_with('<') {
+            true => format!("a shovel, link or plugin of the old broker{label}"),
+            false => format!("user '{user}' at {at}{label}"),
+        };
+        Some(OldConnection { address: socket_address(at), text })
     };
     Ok(all.into_iter().filter_map(connection).collect())
 }

@@ -7,13 +7,13 @@ use serde_json::Value as Json;
 
 use super::OldBroker;
 use super::contents::list;
-use crate::definition::{AMQP, MQTT, OPENWIRE, Uri};
+use crate::definition::{AMQP, MQTT, OPENWIRE, Scheme, Uri};
 use crate::migration::compare::OldConnection;
 use crate::migration::survey::Management;
 use crate::migration::survey::activemq::{self, beans, read_all};
 
 /// The schemes by which an operator names a listener, and the protocols that it serves.
-const SCHEMES: [([(&str, u16); 2], &[RelayProtocol]); 5] = [
+const SCHEMES: [(Scheme, &[RelayProtocol]); 5] = [
     (AMQP, &[Amqp091, Amqp10]),
     (OPENWIRE, &[OpenWire]),
     (MQTT, &[Mqtt]),

@@ -72,9 +72,12 @@ pub struct Transfer<'a> {
     pub reading: &'a Reading,
 }
 
-/// The meters of the transfers that are running or have failed, and why one must not be repeated.
+/// A transfer's meter, and why it must not be repeated.
+type Attempts = (Arc<Meter>, Option<String>);
+
+/// The transfers that are running or have failed.
 #[derive(Default)]
-pub(super) struct Transfers(Mutex<BTreeMap<Key, (Arc<Meter>, Option<String>)>>);
+pub(super) struct Transfers(Mutex<BTreeMap<Key, Attempts>>);
 
 /// Waits until the source has been quiet, or `stop` is true.
 async fn until_idle(meter: &Meter, stop: &mut watch::Receiver<bool>) {
