@@ -45,6 +45,17 @@ def test_a_key_is_the_same_as_text_and_as_a_number(
         assert stomp.read("MESSAGE").body == b"second"
 
 
+def test_polling_until_empty_gets_the_whole_backlog_of_a_key(
+    isthmus: Broker, jobs: BlockingChannel, name: str
+) -> None:
+    set_policy(isthmus, name, {"order-by-routing-key": True})
+    for _ in range(20):
+        jobs.basic_publish("", name, b"job", pika.BasicProperties(delivery_mode=2))
+    while method := jobs.basic_get(name)[0]:
+        jobs.basic_ack(method.delivery_tag)
+    assert message_count(jobs, name) == 0
+
+
 def test_protocols_share_a_rate(isthmus: Broker, jobs: BlockingChannel, name: str) -> None:
     set_policy(isthmus, name, {"delivery-rate": 0.001, "delivery-burst": 2})
     for _ in range(8):

@@ -79,7 +79,8 @@ async fn prepare(
     }
     if !terms.force {
         let is_filled = |it: &Backlog| it.messages > 0;
-        await_counts(brokers, from, &mut snapshot, Backlog::must_be_empty, is_filled, EMPTY_WITHIN).await?;
+        await_counts(brokers, from, &mut snapshot, Backlog::must_be_empty, is_filled, EMPTY_WITHIN)
+            .await?;
     }
     Ok(snapshot)
 }

@@ -144,7 +144,8 @@ impl ConsumerManager<'_> {
         let (ready, is_federated) = (q.ready.len(), q.federation().is_some());
         // Nothing is there either where all groups wait for an earlier message, as far as they are
         // known.
-        let all_wait = q.ready.all_groups_wait();
+        let frees_keys = ready > 0 && q.frees_keys_soon();
+        let all_wait = q.ready.all_groups_wait() && !frees_keys;
         // Where messages are on their way back, there is something to wait for.
         let is_empty = ready == 0 && !q.waits_for_returns() && q.stream().is_none();
         let now = self.turn.clock.monotonic;
@@ -156,8 +157,8 @@ impl ConsumerManager<'_> {
                 !consumer.look && self.queues.get(queue).is_some_and(|queue| !queue.serves(key));
             let is_empty = (is_empty && browsing.binary_search(&key).is_err())
                 || (is_withheld && consumer.obeys_pause());
-            let drained =
-                (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
+            let has_seen_all = consumer.has_seen_all && !(frees_keys && consumer.obeys_pause());
+            let drained = (is_empty || stands_by || has_seen_all) && consumer.drains_at(now);
             let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {
                 continue;
             };

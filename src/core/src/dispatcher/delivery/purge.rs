@@ -1,5 +1,6 @@
 //! Purging queues, over several turns if there is much to drop.
 
+use std::iter::successors;
 use std::sync::Arc;
 
 use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Table, Token};
@@ -9,6 +10,7 @@ use crate::Ledger;
 use crate::dispatcher::queues::{Exit, Removal};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::NewItem;
+use crate::leases::Lease;
 use crate::trash_record::IS_LOST;
 
 const PURGED: Exit = Exit::Discarded(DiscardReason::Purged);
@@ -86,9 +88,18 @@ impl Deliverer<'_> {
         let (id, mark) = (purge.queue, self.turn.proposals.mark());
         let facts = self.turn.proposals.facts_len();
         let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
+        let mut hidden_from = 0;
         while let Some(queue) = self.queues.get(id) {
             let range = queue.ready.peek_below(purge.end);
-            if range.is_none() && queue.held_dead_letters().0 == 0 {
+            // RabbitMQ 4.3 also purges the messages that wait for a retry.
+            let leased = queue.leased().filter(|_| range.is_none() && queue.follows_4_3());
+            let delayed = leased.and_then(|leased| {
+                let hidden = &leased.hidden;
+                successors(hidden.next_from(hidden_from), |run| hidden.next_from(run.end()))
+                    .take_while(|run| run.first < purge.end)
+                    .find(|run| run.lease.epoch == Lease::NOBODY)
+            });
+            if range.is_none() && delayed.is_none() && queue.held_dead_letters().0 == 0 {
                 break;
             }
             if self.turn.is_budget_spent() && !all_at_once {
@@ -104,6 +115,14 @@ impl Deliverer<'_> {
                 queue.ready.take(range.priority, part.len());
                 queue.ready_bytes -= part.body_bytes();
                 (range.first, part.len())
+            } else if let Some(run) = delayed {
+                let len = run.len.min(purge.end - run.first);
+                let Some(part) = queue.find(ledger, run.first, len) else {
+                    panic!("queue {id}: message {} is delayed and nowhere", run.first);
+                };
+                queue.leased_mut().hidden.take_out(run.first, part.len());
+                hidden_from = run.first + part.len();
+                (run.first, part.len())
             } else {
                 let Some(sequence) = queue.pop_held_dead_letter(Sequence::MAX) else { break };
                 (sequence, 1)

@@ -63,8 +63,12 @@ impl Queues {
                 }
             }
             QueueEffect::ReleaseKeys { queue, first, len } => {
-                if let Some(groups) = self.get_mut(queue).and_then(|q| q.ready.groups_mut()) {
-                    groups.gone(first, len);
+                if let Some(q) = self.get_mut(queue) {
+                    let releasing = &mut q.rare_mut().releasing;
+                    *releasing = releasing.saturating_sub(len);
+                    if let Some(groups) = q.ready.groups_mut() {
+                        groups.gone(first, len);
+                    }
                     self.mark_dirty(queue);
                 }
             }

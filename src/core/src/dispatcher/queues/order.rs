@@ -47,6 +47,13 @@ impl Queue {
         }
     }
 
+    /// Whether a commit is about to free a key. A poll waits for it, because a client that has just
+    /// settled a message would otherwise take its backlog for an empty queue.
+    pub(crate) fn frees_keys_soon(&self) -> bool {
+        self.ready.groups().is_some_and(|groups| groups.key().is_some())
+            && self.rare().is_some_and(|rare| rare.releasing > 0 || rare.returning > 0)
+    }
+
     /// Lets the groups of messages that leave the queue go on.
     ///
     /// A key waits until the removal is committed. Otherwise a failover could bring an acknowledged
@@ -59,6 +66,7 @@ impl Queue {
         }
         for (first, len, is_durable) in self.by_durability(first, len) {
             if is_durable {
+                self.rare_mut().releasing += len;
                 turn.proposals.after_next(QueueEffect::ReleaseKeys { queue: self.id, first, len });
             } else if let Some(groups) = self.ready.groups_mut() {
                 groups.gone(first, len);

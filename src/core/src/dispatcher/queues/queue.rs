@@ -172,6 +172,8 @@ pub(crate) struct RareState {
     pub(crate) returning: u64,
     /// How many of those are connections.
     pub(crate) departing: u64,
+    /// Messages that block their keys until their removal is committed.
+    pub(super) releasing: u64,
     /// Whether the queue is being deleted because it was unused.
     pub(crate) has_expired: bool,
     /// Whether persistent sessions held it and none does any more.

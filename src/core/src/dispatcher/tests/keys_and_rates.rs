@@ -129,6 +129,19 @@ fn a_key_waits_until_its_acknowledgement_is_committed() {
 }
 
 #[test]
+fn a_poll_waits_for_the_commit_that_frees_a_key() {
+    for (outcome, next) in [(Outcome::Accept, "a2"), (Outcome::Fail, "a1")] {
+        let mut rig = ordered("aa");
+        let got = attach(&mut rig, "anna", getting(1, "q"));
+        rig.settle("anna", outcome, &got);
+        rig.attach("anna", getting(2, "q"));
+        rig.dispatch();
+        rig.run();
+        assert_eq!(bodies(&rig.got("anna")), [next]);
+    }
+}
+
+#[test]
 fn a_long_paged_backlog_of_a_blocked_key_holds_no_other_back() {
     // More than a FIFO queue looks at.
     let mut rig = with_keys(queue("q"), &("a".repeat(121_000) + "bc"));

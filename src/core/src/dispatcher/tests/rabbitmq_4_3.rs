@@ -78,6 +78,22 @@ fn only_failures_count_towards_the_limit_but_all_returns_are_counted() {
 }
 
 #[test]
+fn a_purge_deletes_messages_that_wait_for_a_retry() {
+    let mut def = limited(3);
+    def.arguments.0.push(("x-delayed-retry-type".into(), Value::String("all".into())));
+    def.arguments.0.push(("x-delayed-retry-min".into(), Value::Int(100)));
+    let (mut rig, got) = delivered(RULES, def);
+    rig.settle("anna", Outcome::Nack, &got);
+    rig.run();
+    rig.purge("anna", "q");
+    rig.run();
+    rig.advance_ms(200);
+    rig.run();
+    assert!(rig.got("anna").is_empty());
+    assert_eq!(rig.counts("q"), (0, 0));
+}
+
+#[test]
 fn a_nack_fails_in_rabbitmq_4_2_and_in_classic_queues() {
     let classic = queue_with("q", |options| options.delivery_limit = Some(0));
     for (rules, def) in [(RabbitMqRules::default(), limited(0)), (RULES, classic)] {
