@@ -185,6 +185,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-backoff",
             "isthmus-bridge",
             "isthmus-broker",
+            "isthmus-contract",
             "isthmus-model",
             "isthmus-relay",
         ],

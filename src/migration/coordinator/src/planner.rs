@@ -50,8 +50,8 @@ fn advice(kind: ObstacleKind, from: Side) -> &'static str {
             "Correct these users or their permissions, or ignore this with --force."
         }
         (ObstacleKind::Drift, Side::Old) => {
-            "Repeat these changes here, for example with `isthmus migrate apply --overwrite`, or \
-             ignore them with --force."
+            "Repeat these changes here, for example with `isthmus migrate apply --overwrite`, and \
+             delete what exists only here, unless you want it. --force ignores them."
         }
         (ObstacleKind::Drift, Side::Here) => {
             "Repeat these changes at the old broker, or ignore them with --force."
@@ -94,7 +94,8 @@ fn estimate(queues: usize, first: &[&Backlog], has_streams: bool) -> Duration {
 fn why_busy(backlog: &Backlog) -> String {
     let what = match backlog.role {
         Role::Hashed => "is behind a hash exchange, whose keys will change queues",
-        _ => "is a durable subscription, whose messages cannot go back",
+        Role::Subscribed => "is a durable subscription, whose messages cannot go back",
+        _ => "would exceed its length limit at the other broker, unless it is named with --later",
     };
     format!("{} {what}, and has {} messages", backlog.key, backlog.messages)
 }
@@ -141,7 +142,11 @@ pub(crate) fn plan(snapshot: &Snapshot, from: Side, terms: &SwitchBrokers) -> Pl
         (ObstacleKind::Drift, snapshot.drift.clone()),
         (
             ObstacleKind::Busy,
-            filled.iter().filter(|it| it.must_be_empty()).map(|it| why_busy(it)).collect(),
+            filled
+                .iter()
+                .filter(|it| it.must_be_empty() || it.exceeds_limit() && !is_later(it))
+                .map(|it| why_busy(it))
+                .collect(),
         ),
         (ObstacleKind::Pause, Vec::from_iter(too_long)),
         (ObstacleKind::Loss, snapshot.immovable.iter().cloned().chain(renumbered).collect()),
@@ -181,6 +186,7 @@ pub(crate) fn shortened(texts: Vec<String>) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::snapshot::Room;
 
     fn backlog(name: &str, role: Role, messages: u64) -> Backlog {
         Backlog {
@@ -191,6 +197,7 @@ mod tests {
             consumers: 0,
             reported_messages: 0,
             reported_bytes: 0,
+            room: Room::default(),
             is_used: false,
         }
     }
@@ -211,6 +218,16 @@ mod tests {
         assert_eq!(plan(&of(Role::Ordered), Side::Old, &named("q")).later.len(), 1);
         assert_eq!(obstacles(&of(Role::Ordered), &named("q")), []);
         assert_eq!(obstacles(&of(Role::Later), &named("misspelt")), [ObstacleKind::Setup]);
+    }
+
+    #[test]
+    fn a_backlog_must_fit_into_its_queue() {
+        let with = |room| {
+            let room = Room { messages: Some(room), bytes: None };
+            let backlogs = vec![Backlog { room, ..backlog("q", Role::Ordered, 25) }];
+            obstacles(&Snapshot { backlogs, ..Snapshot::default() }, &SwitchBrokers::default())
+        };
+        assert_eq!((with(24), with(25)), (vec![ObstacleKind::Busy], vec![]));
     }
 
     #[test]

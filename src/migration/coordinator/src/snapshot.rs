@@ -35,6 +35,12 @@ pub(crate) enum Role {
     Subscribed,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Room {
+    pub(crate) messages: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Backlog {
     pub(crate) key: QueueKey,
@@ -47,6 +53,8 @@ pub(crate) struct Backlog {
     /// From statistics, which may be late or missing.
     pub(crate) reported_messages: u64,
     pub(crate) reported_bytes: u64,
+    /// What the other broker's queue can take, if it has a length limit.
+    pub(crate) room: Room,
     /// Whether it has had consumers or was polled, so that messages can return to it.
     pub(crate) is_used: bool,
 }
@@ -54,6 +62,12 @@ pub(crate) struct Backlog {
 impl Backlog {
     pub(crate) fn must_be_empty(&self) -> bool {
         matches!(self.role, Role::Hashed | Role::Subscribed)
+    }
+
+    /// Limits count only ready messages, so a queue can exceed them with what its consumers held.
+    pub(crate) fn exceeds_limit(&self) -> bool {
+        self.room.messages.is_some_and(|room| self.messages > room)
+            || self.room.bytes.is_some_and(|room| self.reported_bytes > room)
     }
 
     /// Whether it has messages that follow while clients are served.
@@ -91,7 +105,9 @@ impl Snapshot {
             }
             let known = known.get(&backlog.key);
             backlog.is_used |= known.is_none_or(|it| it.is_used);
-            backlog.reported_bytes = known.map_or(0, |it| it.reported_bytes);
+            if backlog.reported_bytes == 0 {
+                backlog.reported_bytes = known.map_or(0, |it| it.reported_bytes);
+            }
         }
         self.unchecked.clone_from(&earlier.unchecked);
     }

@@ -191,7 +191,7 @@ pub struct Obstacle {
 /// - `client`: a client connects to the old broker directly.
 /// - `login`: a relayed user could not log in here, or would lack a permission.
 /// - `drift`: a definition differs, and cannot be copied.
-/// - `busy`: a queue must be empty, and is not.
+/// - `busy`: a queue must be empty and is not, or would exceed its length limit.
 /// - `pause`: the pause would exceed its limit.
 /// - `loss`: state that cannot move.
 /// - `setup`: something else that must be fixed first.

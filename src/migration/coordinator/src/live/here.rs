@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use isthmus_api::migrations::MoveKind;
 use isthmus_bridge::old_broker::{Alignment, Contents, SCHEDULER};
-use isthmus_broker::{Leader, QueueEntry, QueueStats, Topology};
+use isthmus_broker::{Leader, QueueEntry, QueueStats, Topology, Unrestricted};
+use isthmus_contract::Command;
 use isthmus_model::internal::Internal;
-use isthmus_model::{CommandError, Lifetime, QueueDef};
+use isthmus_model::{CommandError, Lifetime, QueueDef, TopologyChange};
 
 use super::roles::{Use, roles};
 use super::{Live, shown};
 use crate::Side;
-use crate::snapshot::{Backlog, QueueKey, Role, Snapshot};
+use crate::snapshot::{Backlog, QueueKey, Role, Room, Snapshot};
 
 /// Queues that are read in one turn.
 const SLICE: usize = 200;
@@ -22,6 +24,8 @@ pub(super) struct Local {
     pub(super) def: Arc<QueueDef>,
     pub(super) stats: QueueStats,
     pub(super) uses: Use,
+    /// Its length limits, which the old broker's queue has too.
+    limits: Room,
     /// Whether a persistent session holds it.
     is_held: bool,
     /// Whether its policy sends its messages on, as a composite queue of ActiveMQ does.
@@ -52,6 +56,7 @@ fn read(leader: &Leader<'_>, QueueEntry { id, def }: QueueEntry) -> Option<Local
         def,
         stats,
         uses,
+        limits: Room { messages: options.length_max, bytes: options.bytes_max },
         is_held: dispatcher.clients().is_held(id),
         forwards: dispatcher.forwards(id),
         next,
@@ -59,6 +64,14 @@ fn read(leader: &Leader<'_>, QueueEntry { id, def }: QueueEntry) -> Option<Local
 }
 
 impl Local {
+    pub(super) fn room(&self) -> Room {
+        let QueueStats { ready, ready_bytes, .. } = self.stats;
+        Room {
+            messages: self.limits.messages.map(|it| it.saturating_sub(ready)),
+            bytes: self.limits.bytes.map(|it| it.saturating_sub(ready_bytes)),
+        }
+    }
+
     fn messages(&self) -> u64 {
         self.stats.messages()
     }
@@ -122,6 +135,38 @@ impl Live<'_> {
             .locals(names.iter().filter_map(|name| topology.queue(vhost, name).ok()).collect())
             .await?;
         Ok(names.iter().map(|name| (all.get(*name).map_or(0, Local::messages), 0)).collect())
+    }
+
+    /// Disconnects this broker's clients. Their auto-delete queues would wait for them to return, and
+    /// fill meanwhile, so they are deleted as after any lost connection.
+    pub(super) async fn disconnect_here(&self) -> Result<(), CommandError> {
+        let (topology, mut consumed) = (self.topology().await?, Vec::new());
+        for vhost in topology.vhosts() {
+            let mut queues = topology.queues(vhost).unwrap_or_default();
+            queues.retain(|it| {
+                it.def.auto_delete && !matches!(it.def.lifetime, Lifetime::Exclusive(_))
+            });
+            let mut all = self.locals(queues).await?;
+            all.retain(|_, it| it.uses.has_consumers && !it.is_held);
+            consumed.extend((!all.is_empty()).then_some((vhost, all)));
+        }
+        self.coordinator.relay.disconnect_own_clients().await;
+        for (vhost, queues) in consumed {
+            let client =
+                self.coordinator.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?;
+            let mut deletions = Vec::new();
+            for name in queues.into_keys() {
+                let change = TopologyChange::DeleteQueue {
+                    name: name.into(),
+                    if_unused: true,
+                    if_empty: false,
+                };
+                deletions.push(client.ask(|token| Command::Topology { token, change }));
+            }
+            // One that a bridge reads stays, and so does one that cannot be deleted: the check lists it.
+            join_all(deletions).await;
+        }
+        Ok(())
     }
 
     /// The next offset of each stream that has had messages.
@@ -190,6 +235,7 @@ impl Live<'_> {
                 consumers: 0,
                 reported_messages: 0,
                 reported_bytes: local.stats.ready_bytes,
+                room: local.limits,
                 // This broker has their messages back as soon as their clients are disconnected.
                 is_used: false,
             });
@@ -226,6 +272,7 @@ impl Live<'_> {
             consumers: 0,
             reported_messages: 0,
             reported_bytes: 0,
+            room: Room::default(),
             is_used: false,
         });
         Ok(())

@@ -119,8 +119,7 @@ impl Brokers for Live<'_> {
 
     async fn disconnect(&self, from: Side) -> Result<Vec<String>, String> {
         if from == Side::Here {
-            self.coordinator.relay.disconnect_own_clients().await;
-            return Ok(Vec::new());
+            return self.disconnect_here().await.map(|()| Vec::new()).map_err(shown);
         }
         self.coordinator.relay.ended().await;
         let _observing = self.coordinator.observing.lock().await;
@@ -137,11 +136,12 @@ impl Brokers for Live<'_> {
         backlog: &Backlog,
         stop: watch::Receiver<bool>,
     ) -> Result<u64, String> {
+        let is_awaited = self.record.lock().stage.reached().is_none();
         let reading = {
-            let Record { latest, stream_port, stage, .. } = &*self.record.lock();
+            let Record { latest, stream_port, .. } = &*self.record.lock();
             Reading {
                 // Afterwards, the consumers that a queue has here decide.
-                only_amqp091: latest.only_amqp091 && stage.reached().is_none(),
+                only_amqp091: latest.only_amqp091 && is_awaited,
                 has_stomp: latest.has_stomp,
                 stream_port: *stream_port,
                 stream_consumers: latest.stream_consumers.clone(),
@@ -149,8 +149,15 @@ impl Brokers for Live<'_> {
         };
         let Backlog { key, kind, messages, .. } = backlog;
         let (vhost, name) = (key.vhost.as_str(), key.name.as_str());
-        let transfer =
-            Transfer { vhost, name, kind: *kind, from, messages: *messages, reading: &reading };
+        let transfer = Transfer {
+            vhost,
+            name,
+            kind: *kind,
+            from,
+            messages: *messages,
+            is_awaited,
+            reading: &reading,
+        };
         self.old.transfer(transfer, stop).await
     }
 

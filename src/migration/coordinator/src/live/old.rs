@@ -9,6 +9,7 @@ use isthmus_broker::Topology;
 use isthmus_model::CommandError;
 use isthmus_relay::RelayedLogin;
 
+use super::here::Local;
 use super::roles::{Use, roles};
 use super::{Live, clients, shown};
 use crate::Side;
@@ -63,6 +64,7 @@ impl Live<'_> {
             consumers: queue.consumers,
             reported_messages: queue.reported_messages,
             reported_bytes: queue.reported_bytes,
+            room: here.get(&queue.name).map(Local::room).unwrap_or_default(),
             is_used: queue.consumers > 0 || queue.was_read || queue.reported_messages > 0,
         }));
         if let Some(count @ 1..) = here.get(DEAD_LETTERS).map(|it| it.stats.messages()) {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Side;
 use crate::brokers::Brokers;
-use crate::snapshot::{Backlog, QueueKey, Role, Snapshot};
+use crate::snapshot::{Backlog, QueueKey, Role, Room, Snapshot};
 use crate::stage::Stage;
 
 /// Each has a producer, except the idle one. The first three have a reader too.
@@ -226,6 +226,7 @@ impl Brokers for World {
                 consumers: 0,
                 reported_messages: 0,
                 reported_bytes: 0,
+                room: Room::default(),
                 is_used,
             };
             state.count(from, &mut backlog);

@@ -1,7 +1,8 @@
 //! Makes the definitions of the broker that takes over match those of the broker in charge.
 //!
 //! What has been at both brokers is remembered in a persistent session. If the broker in charge lacks
-//! it later, it was deleted there. Everything else that only the other broker has is that broker's own.
+//! it later, it was deleted there. So may be what only this broker had at the start, because
+//! a plan is older than that; but it may be wanted too, so it is drift. What is added here later stays.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,14 @@ pub(in crate::migration) const SESSION: &str = "migration/definitions";
 
 /// The values in that session.
 const AT_BOTH: u64 = 0;
-const ONLY_HERE: u64 = 1;
+const ADDED_HERE: u64 = 1;
+const HERE_AT_START: u64 = 2;
+
+/// The operator policy that a plan from RabbitMQ 3 adds.
+const PLANNED_POLICY: &str = "no-default-delivery-limit";
+
+/// It can log in only on its broker's machine.
+const GUEST: &str = "guest";
 
 /// How much is done about the definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +56,7 @@ pub(in crate::migration) struct Aligned {
     pub(in crate::migration) listed: Option<Listed>,
     /// The differences that remain, in words.
     pub(in crate::migration) drift: Vec<String>,
-    /// The queues of this broker's services, which stay here. Only known for a rollback.
+    /// The queues of this broker's services, which stay here.
     pub(in crate::migration) service_queues: BTreeSet<Arc<str>>,
 }
 
@@ -126,7 +134,10 @@ async fn of_services(
         let is_of_service = match id {
             Id::Exchange(name) => exchanges.contains(&**name),
             Id::Queue(name) => {
-                let queue = client.describe_queue(name).await?;
+                let queue = match client.describe_queue(name).await {
+                    Err(CommandError::NotFound(_)) => continue,
+                    queue => queue?,
+                };
                 let destination = Destination::Queue(Arc::clone(name));
                 let mut bindings =
                     topology.bindings_to(pair.vhost, &destination).into_iter().flatten();
@@ -142,25 +153,78 @@ async fn of_services(
     Ok(found)
 }
 
-/// Whether a difference in users, permissions or policies changes what clients of `from` would get.
-fn matters(
+/// The users of this broker that need no counterpart at the old one.
+fn operators<'a>(
     pair: Pair<'_>,
-    from: Side,
-    Difference { id, how }: &Difference,
-    here: &Inventory,
-    is_own: bool,
-) -> bool {
-    let is_administrator = |user: &str| {
-        let found = here.0.get(&Id::User(user.into()));
-        matches!(found, Some(Object::Setting(it)) if tags(it).contains("administrator"))
-    };
-    // Each broker has an administrator of its own.
-    let is_operator = id.user().is_some_and(|it| pair.logs_in_as(it) || is_administrator(it));
-    match *how {
-        _ if is_operator => false,
-        How::OnlyAt(side) => side == from && !is_own,
-        How::DeletedAt(_) | How::Differs(_) => true,
+    owner: &'a str,
+    old: &Inventory,
+    here: &'a Inventory,
+) -> BTreeSet<&'a str> {
+    let administrators = here.0.iter().filter_map(|(id, object)| match (id, object) {
+        (Id::User(name), Object::Setting(user)) if !old.0.contains_key(id) => {
+            (tags(user).contains("administrator") && &**name != GUEST).then_some(&**name)
+        }
+        _ => None,
+    });
+    let mut all = BTreeSet::from_iter(administrators);
+    // With a local credential, the broker's own administrator is known only if there is no other.
+    if all.len() > 1 || all.contains(owner) {
+        all.retain(|name| *name == owner || pair.logs_in_as(name));
     }
+    all.extend([owner, GUEST]);
+    all
+}
+
+/// The users whose imported password is no longer the old broker's. Other hashes cannot be compared.
+fn changed_passwords(pair: Pair<'_>, old: &Inventory, here: &Inventory) -> Vec<String> {
+    let changed = old.0.iter().filter_map(|(id, object)| {
+        let (Id::User(name), Object::Setting(theirs), Some(Object::Setting(own))) =
+            (id, object, here.0.get(id))
+        else {
+            return None;
+        };
+        let is_same = |field| theirs.get(field) == own.get(field);
+        let is_used =
+            old.0.contains_key(&Id::Permission(Arc::clone(name))) && !pair.logs_in_as(name);
+        (is_used && is_same("hashing_algorithm") && !is_same("password_hash"))
+            .then(|| format!("{id} differs in 'password'"))
+    });
+    changed.collect()
+}
+
+/// The differences that change what clients of `from` would get, and that copying does not remove.
+fn drift_of(
+    (pair, owner): (Pair<'_>, &str),
+    from: Side,
+    all: &[Difference],
+    known: &Fingerprints,
+    [old, here]: [&Inventory; 2],
+) -> Vec<String> {
+    let operators = operators(pair, owner, old, here);
+    let matters = |Difference { id, how }: &&Difference| {
+        let origin = known.get(&id.to_string());
+        match how {
+            How::Differs(_) => true,
+            How::DeletedAt(_) => !id.is_declarable(),
+            How::OnlyAt(Side::Old) => {
+                from == Side::Old
+                    && !id.is_declarable()
+                    && !id.user().is_some_and(|it| pair.logs_in_as(it))
+            }
+            How::OnlyAt(Side::Here) => match id {
+                // Without a binding, they get no messages.
+                Id::Queue(_) | Id::Exchange(_) => false,
+                Id::OperatorPolicy(name) if &**name == PLANNED_POLICY => false,
+                _ if id.user().is_some_and(|it| operators.contains(it)) => false,
+                _ if from == Side::Old => origin == Some(HERE_AT_START),
+                _ => origin.is_none() && !id.is_declarable(),
+            },
+        }
+    };
+    let relevant = Vec::from_iter(all.iter().filter(matters).cloned());
+    let mut drift = Vec::from_iter(causes(&relevant).map(Difference::describe));
+    drift.extend(changed_passwords(pair, old, here));
+    drift
 }
 
 /// Stores what is at both brokers now, and before a cutover, what is only here.
@@ -171,15 +235,18 @@ async fn remember(
     here: &Inventory,
 ) -> Result<(), CommandError> {
     let (mut known, client) = Fingerprints::open(&cx.shared.broker, &cx.vhost, SESSION).await?;
+    let origin = if known.values().next().is_none() { HERE_AT_START } else { ADDED_HERE };
     known.keep_only(old.0.keys().chain(here.0.keys()).map(Id::to_string));
     for id in here.0.keys() {
         let name = id.to_string();
         if old.0.contains_key(id) {
             known.set(&name, Some(AT_BOTH));
         } else if from == Side::Old && known.get(&name).is_none() {
-            known.set(&name, Some(ONLY_HERE));
+            known.set(&name, Some(origin));
         }
     }
+    // It also marks that the migration has started, if nothing else does.
+    known.set(SESSION, Some(AT_BOTH));
     match known.take_changes() {
         notes if notes.is_empty() => Ok(()),
         notes => client.note(notes).await.map(drop),
@@ -205,7 +272,7 @@ async fn read_old(
 /// Aligns the virtual host of `cx` with the broker `from`, which is in charge.
 pub(in crate::migration) async fn align(
     cx: &Context,
-    api: &Management<'_>,
+    (api, owner): (&Management<'_>, &str),
     from: Side,
     alignment: Alignment,
 ) -> Result<Aligned, String> {
@@ -221,7 +288,7 @@ pub(in crate::migration) async fn align(
     let client =
         cx.client(&Place { vhost: pair.vhost.to_owned(), user: None }).await.map_err(shown)?;
     let mut service_queues = BTreeSet::new();
-    if from == Side::Here {
+    if from == Side::Here || alignment != Alignment::Skip {
         let only_here = here.0.keys().filter(|id| !old.0.contains_key(*id)).collect();
         let own = of_services(pair, &client, &topology, only_here).await.map_err(shown)?;
         here.0.retain(|id, _| !own.contains(id) && !id.parents().iter().any(|it| own.contains(it)));
@@ -240,11 +307,7 @@ pub(in crate::migration) async fn align(
         SESSION,
     );
     let all = between(&old, &here, |id| known.get(&id.to_string()) == Some(AT_BOTH));
-    let is_drift = |it: &&Difference| match it.id.is_declarable() {
-        true => matches!(it.how, How::Differs(_)),
-        false => matters(pair, from, it, &here, known.get(&it.id.to_string()) == Some(ONLY_HERE)),
-    };
-    let mut drift = Vec::from_iter(causes(&all).filter(is_drift).map(Difference::describe));
+    let mut drift = drift_of((pair, owner), from, &all, &known, [&old, &here]);
 
     let (source, target) = if from == Side::Old { (&old, &mut here) } else { (&here, &mut old) };
     let declarable = || all.iter().filter(|it| it.id.is_declarable());

@@ -42,8 +42,9 @@ pub(super) fn keep_jms_queues(all: &mut Inventory) {
 /// Adds all users, and the permissions and policies of `vhost`.
 pub(super) fn add_settings(all: &mut Inventory, settings: &Settings, vhost: &str) {
     for (key, user) in settings.of_kind(SettingKind::User) {
-        let tags = user.0.iter().filter(|(name, _)| name == "tags").cloned();
-        all.add_setting(Id::User(Arc::clone(&key.name)), Table(tags.collect()));
+        let compared = ["tags", "password_hash", "hashing_algorithm"];
+        let fields = user.0.iter().filter(|(name, _)| compared.contains(&name.as_str())).cloned();
+        all.add_setting(Id::User(Arc::clone(&key.name)), Table(fields.collect()));
     }
     let of = |kind| settings.of_kind(kind).filter(move |(key, _)| *key.vhost == *vhost);
     let mut add = |kind, id: fn(Arc<str>) -> Id| {

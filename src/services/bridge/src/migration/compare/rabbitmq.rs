@@ -121,7 +121,7 @@ pub(super) async fn add_settings(
     let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
     let get = async |path: String| list(api, &path).await;
     let (users, permissions, topics, policies, operator_policies) = tokio::try_join!(
-        get("users?columns=name,tags".to_owned()),
+        get("users?columns=name,tags,password_hash,hashing_algorithm".to_owned()),
         get(format!("vhosts/{vhost}/permissions")),
         get(format!("vhosts/{vhost}/topic-permissions")),
         get(format!("policies/{vhost}")),

@@ -425,7 +425,8 @@ impl OldBroker {
         alignment: Alignment,
     ) -> Result<Contents, String> {
         let cx = self.template(vhost).await?;
-        let aligned = self.of_api(align(&cx, &self.api()?, from, alignment).await)?;
+        let aligned =
+            self.of_api(align(&cx, (&self.api()?, &self.owner.0), from, alignment).await)?;
         let mut all = Contents {
             drift: aligned.drift,
             service_queues: aligned.service_queues,

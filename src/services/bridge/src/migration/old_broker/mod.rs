@@ -149,10 +149,10 @@ impl Address {
     }
 }
 
-/// An administrator from LDAP or OAuth 2, after the login has ended.
-struct ExternalAdministrator(Itself);
+/// An administrator with the permissions that it could grant itself.
+struct Administrator(Itself);
 
-impl User for ExternalAdministrator {
+impl User for Administrator {
     fn name(&self) -> &Arc<str> {
         self.0.name()
     }
@@ -221,17 +221,16 @@ impl OldBroker {
     }
 
     fn user(&self) -> Result<Arc<dyn User>, String> {
-        let user: Arc<dyn User> = match &self.owner {
-            (name, true) => Arc::new(ExternalAdministrator(Itself(name.as_str().into()))),
-            (name, false) => (self.bridges.shared.users)(name),
-        };
-        if Trust::of(&*user) != Some(Trust::Administrator) {
+        let (name, is_external) = &self.owner;
+        // The tags of a user from LDAP or OAuth 2 cannot be looked up after the login.
+        if !is_external
+            && Trust::of(&*(self.bridges.shared.users)(name)) != Some(Trust::Administrator)
+        {
             return Err(format!(
-                "its owner '{}' is no longer an administrator; start it again to take it over",
-                user.name()
+                "its owner '{name}' is no longer an administrator; start it again to take it over"
             ));
         }
-        Ok(user)
+        Ok(Arc::new(Administrator(Itself(name.as_str().into()))))
     }
 
     fn api(&self) -> Result<Management<'_>, String> {

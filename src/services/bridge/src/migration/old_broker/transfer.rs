@@ -68,6 +68,8 @@ pub struct Transfer<'a> {
     pub from: Side,
     /// It ends after so many, or when the source has been quiet for some seconds.
     pub messages: u64,
+    /// Whether clients wait for it. It then ends at a full queue, in which nobody can make room.
+    pub is_awaited: bool,
     /// How they are read and written.
     pub reading: &'a Reading,
 }
@@ -79,9 +81,17 @@ type Attempts = (Arc<Meter>, Option<String>);
 #[derive(Default)]
 pub(super) struct Transfers(Mutex<BTreeMap<Key, Attempts>>);
 
-/// Waits until the source has been quiet, or `stop` is true.
-async fn until_idle(meter: &Meter, stop: &mut watch::Receiver<bool>) {
-    while !*stop.borrow_and_update() && meter.lock().state != State::Idle {
+/// Waits until nothing more can be moved, or `stop` is true.
+async fn until_done(meter: &Meter, is_awaited: bool, stop: &mut watch::Receiver<bool>) {
+    let is_done = || {
+        let stats = meter.lock();
+        let is_full = stats.failures.iter().flatten().any(|it| it.state == State::Full);
+        if is_awaited && is_full {
+            tracing::warn!("the queue is full, so the rest of its backlog follows after the pause");
+        }
+        stats.state == State::Idle || is_awaited && is_full
+    };
+    while !*stop.borrow_and_update() && !is_done() {
         tokio::select! {
             biased;
             Ok(()) = stop.changed() => {}
@@ -93,6 +103,7 @@ async fn until_idle(meter: &Meter, stop: &mut watch::Receiver<bool>) {
 async fn pump(
     cx: &Arc<Context>,
     goal: Goal,
+    is_awaited: bool,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
     let (mut goals, (end, mut ended)) = ([goal, Goal::Never], watch::channel(false));
@@ -105,7 +116,7 @@ async fn pump(
     tokio::select! {
         biased;
         result = &mut running => return result,
-        () = until_idle(&cx.meter, &mut stop) => end.send_replace(true),
+        () = until_done(&cx.meter, is_awaited, &mut stop) => end.send_replace(true),
     };
     running.await
 }
@@ -158,8 +169,15 @@ impl OldBroker {
     /// Fails if the options would not work for a queue of `vhost`.
     pub(super) fn check_options(&self, vhost: &str) -> Result<(), String> {
         let (kind, reading) = (MoveKind::Queue, &Reading::default());
-        let transfer =
-            Transfer { vhost, name: TEMPLATE, kind, from: Side::Old, messages: 0, reading };
+        let transfer = Transfer {
+            vhost,
+            name: TEMPLATE,
+            kind,
+            from: Side::Old,
+            messages: 0,
+            is_awaited: false,
+            reading,
+        };
         let keys = self.forward_keys(&transfer, self.queue_ends(&transfer))?;
         self.bridges
             .shared
@@ -257,7 +275,7 @@ impl OldBroker {
         transfer: Transfer<'_>,
         stop: watch::Receiver<bool>,
     ) -> Result<u64, String> {
-        let Transfer { vhost, name, kind, from, messages, reading } = transfer;
+        let Transfer { vhost, name, kind, from, messages, is_awaited, reading } = transfer;
         let class = if kind == MoveKind::Stream { STREAM } else { "" };
         let key =
             Key::new(vhost, &bridge_name(&format!("{TEMPLATE}{class}.{name}"), from == Side::Here));
@@ -279,7 +297,7 @@ impl OldBroker {
         // A stream counts all that it keeps.
         let goal = if kind == MoveKind::Stream { Goal::Never } else { Goal::Count(messages) };
         let span = tracing::warn_span!(parent: None, "bridge", vhost, bridge = &*key.name);
-        let result = pump(&cx, goal, stop).instrument(span).await;
+        let result = pump(&cx, goal, is_awaited, stop).instrument(span).await;
         let halt = meter.deliveries.lock().end();
         if let Err(failure) = result {
             let halt =
