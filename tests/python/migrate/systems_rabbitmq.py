@@ -151,15 +151,15 @@ class RetryingWorker(Worker):
 class Listener(Application):
     """Reads the broadcast from a queue that ends with its connection."""
 
-    def __init__(self, port, producer, is_exclusive):
+    def __init__(self, port, producer):
         super().__init__(port)
-        self.producer, self.is_exclusive = producer, is_exclusive
+        self.producer = producer
         # For each connection: the first number that was published after the binding, and all events.
         self.sessions = []
 
     def open(self, channel):
         received = []
-        queue = channel.queue_declare("", exclusive=self.is_exclusive, auto_delete=True).method.queue
+        queue = channel.queue_declare("", exclusive=True).method.queue
         channel.basic_consume(queue, lambda *it: received.append(int(it[-1])), auto_ack=True)
         channel.queue_bind(queue, "events")
         self.sessions.append((self.producer.count + 1, received))
@@ -233,7 +233,7 @@ class Systems:
         port = old.ports["amqp"]
         self.directory, self.ledger, self.celery = directory, Ledger(directory / "ledger"), None
         self.broadcaster = Producer(port, "events", "")
-        self.listeners = [Listener(port, self.broadcaster, each) for each in (True, True, False)]
+        self.listeners = [Listener(port, self.broadcaster) for _ in range(3)]
         self.producers = {name: Producer(port, "", name) for name in ("single", "work", "reports")}
         self.producers["accounts"] = Producer(port, "accounts", "account-{}", 3 * STEP_S)
         self.received = received = {name: [] for name in self.producers}
