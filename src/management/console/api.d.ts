@@ -136,7 +136,7 @@ export type LinkKind =
  * - `client`: a client connects to the old broker directly.
  * - `login`: a relayed user could not log in here, or would lack a permission.
  * - `drift`: a definition differs, and cannot be copied.
- * - `busy`: a queue must be empty, and is not.
+ * - `busy`: a queue must be empty and is not, or would exceed its length limit.
  * - `pause`: the pause would exceed its limit.
  * - `loss`: state that cannot move.
  * - `setup`: something else that must be fixed first.
@@ -4645,4 +4645,3 @@ export interface Page<Row> {
   page_size: number
   total_count: number
 }
-
