@@ -68,8 +68,10 @@ def test_each_stage_is_in_the_status_the_metrics_and_the_audit_log(old, new):
     migration.migrate("finish")
     assert_state("finished")
     assert new.bodies("orders", 3) == numbers(3)
-    users = [it["user"] for it in new.api("GET", "activity") if "migration" in str(it["changes"])]
-    assert users == ["guest"] * 5
+    entries = new.api("GET", "activity")
+    for kind, count in {"cutover": 2, "rollback": 1, "end of migration": 1}.items():
+        users = [it["user"] for it in entries for each in it["changes"] if each["kind"] == kind]
+        assert users == ["guest"] * count
 
 
 def test_starting_again_changes_the_addresses(old, new):

@@ -29,7 +29,8 @@ def old(shared_rabbitmq):
     yield old
     for vhost in old.api("GET", "vhosts"):
         old.api("DELETE", f"vhosts/{vhost['name'].replace('/', '%2F')}")
-    old.ask("DELETE", "users/billing")
+    for user in ("billing", "former", "operator"):
+        old.ask("DELETE", f"users/{user}")
     old.api("PUT", "vhosts/{vhost}", {})
 
 
@@ -104,6 +105,53 @@ def test_users_and_policies_that_differ_prevent_the_cutover(old, new, migration)
     add_user(new)
     assert "'billing'" not in migration.refusal("drift", "cutover")
     migration.cut_over("--force")
+
+
+def test_access_and_routes_that_the_old_broker_has_lost_do_not_return(old, new):
+    for user, tags in {"billing": "", "former": "", "operator": "administrator"}.items():
+        old.api("PUT", f"users/{user}", {"password": user, "tags": tags})
+        old.api("PUT", f"permissions/{{vhost}}/{user}", ALL)
+    old.bind("orders", "amq.topic", "cancelled")
+    exported = old.api("GET", "definitions")
+    planned = {
+        "users": [it for it in exported["users"] if it["name"] != "guest"],
+        **{kind: exported[kind] for kind in ("permissions", "queues", "bindings")},
+    }
+    new.api("POST", "definitions", planned)
+    old.api("DELETE", "users/former")
+    with old.channel() as channel:
+        channel.queue_unbind("orders", "amq.topic", "cancelled")
+    migration = Migration(new.ports)
+    migration.migrate("start", *source_of(old))
+    old.api("DELETE", "users/operator")
+    old.api("PUT", "users/billing", {"password": "rotated", "tags": ""})
+    new.add_policy("wanted", "^orders$", max_length=9)
+    texts = migration.refusal("drift", "cutover")
+    for text in ("'former'", "'operator'", "'billing' differs in 'password'", "'cancelled'"):
+        assert text in texts
+    assert "wanted" not in texts
+
+
+def test_a_backlog_above_its_length_limit_does_not_hold_the_clients(old, new, migration):
+    old.declare("bounded", x_max_length=5, x_overflow="reject-publish")
+    old.publish("bounded", numbers(5))
+    with idle_consumer(new, "bounded") as channel:
+        wait(lambda: channel.queue_declare("bounded", passive=True).method.message_count == 4)
+        old.publish("bounded", numbers(1, 5))
+        migration.wait_obstacles()
+        assert "length limit" in migration.refusal("busy", "cutover")
+    assert migration.status()["state"] == "relaying"
+    migration.cut_over("--later", "bounded")
+    assert new.bodies("bounded", 6) == numbers(6)
+
+
+def test_a_rollback_deletes_the_auto_delete_queues_of_its_clients(new, migration):
+    migration.cut_over()
+    with new.channel() as channel:
+        channel.queue_declare("events", auto_delete=True)
+        channel.basic_consume("events", lambda *_: None)
+        migration.roll_back()
+    assert new.count("events") is None
 
 
 def test_manual_moves_are_refused_while_the_old_broker_is_in_charge(old, migration):

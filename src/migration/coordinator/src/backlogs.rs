@@ -183,6 +183,9 @@ pub(crate) async fn keep_moving(brokers: &impl Brokers, from: Side, stop: &watch
         };
         let Some((found, took)) = found else { break };
         let has_failed = found.is_err() || failure.is_some();
+        let has_work = found.as_ref().is_ok_and(|it| {
+            it.backlogs.iter().any(|it| it.messages > 0 && it.role != Role::Copied)
+        });
         brokers.report(found.and_then(|snapshot| {
             let left = snapshot.backlogs.iter().filter(|it| it.role != Role::Copied);
             let remaining = left.map(|it| it.messages).sum();
@@ -194,7 +197,14 @@ pub(crate) async fn keep_moving(brokers: &impl Brokers, from: Side, stop: &watch
             waiting.sort_by_key(|it| it.role != Role::Later);
             failure.take().map_or(Ok(remaining), Err)
         }));
-        let least = if has_failed { RETRY_AFTER_MAX } else { SEARCH_INTERVAL_MIN };
+        let least = match (has_failed, has_work) {
+            (true, _) => RETRY_AFTER_MAX,
+            (false, true) => SEARCH_INTERVAL_MIN,
+            // Each search is a connection in the old broker's log, for days until the finish.
+            (false, false) => {
+                (pause + SEARCH_INTERVAL_MIN / 4).clamp(SEARCH_INTERVAL_MIN, RETRY_AFTER_MAX)
+            }
+        };
         pause = (took * 5).clamp(least, SEARCH_INTERVAL_MAX);
     }
     while running.next().await.is_some() {}

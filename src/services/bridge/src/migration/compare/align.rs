@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Client, Topology};
 use isthmus_model::internal::CREATED_FOR;
-use isthmus_model::{CommandError, Destination, SettingKind, TopologyChange, attributes};
+use isthmus_model::{CommandError, Destination, SettingKind, TopologyChange, Value, attributes};
 
 use super::connection::OldConnection;
 use super::differences::{Difference, How, Side, between, causes, tags};
@@ -184,9 +184,11 @@ fn changed_passwords(pair: Pair<'_>, old: &Inventory, here: &Inventory) -> Vec<S
             return None;
         };
         let is_same = |field| theirs.get(field) == own.get(field);
+        let algorithm = own.get("hashing_algorithm").and_then(Value::as_str);
+        let is_imported = algorithm.is_some_and(|it| it.starts_with("rabbit_"));
         let is_used =
             old.0.contains_key(&Id::Permission(Arc::clone(name))) && !pair.logs_in_as(name);
-        (is_used && is_same("hashing_algorithm") && !is_same("password_hash"))
+        (is_used && is_imported && is_same("hashing_algorithm") && !is_same("password_hash"))
             .then(|| format!("{id} differs in 'password'"))
     });
     changed.collect()
