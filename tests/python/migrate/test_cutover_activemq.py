@@ -37,6 +37,14 @@ def send(new, destination, bodies, **headers):
             client.request("SEND", body, destination=destination, persistent="true", **headers)
 
 
+def schedule(new, destination):
+    with Stomp(new.ports["any"]) as client:
+        # `request` would turn the underscores of the header into hyphens.
+        head = f"SEND\ndestination:{destination}\npersistent:true\nreceipt:done"
+        client.write(f"{head}\nAMQ_SCHEDULED_DELAY:3600000\n\nlater\0".encode())
+        client.read("RECEIPT")
+
+
 @contextmanager
 def subscriber(new):
     with Stomp(new.ports["any"], **{"client-id": "billing"}) as client:
@@ -53,6 +61,10 @@ def read(new, count):
 def test_a_subscribers_backlog_moves_here_but_prevents_a_rollback(new, migration):
     read(new, 0)
     send(new, "/topic/prices", numbers(5))
+    allowed = dict.fromkeys(("configure", "write", "read"), ".*")
+    new.api("PUT", "permissions/{vhost}/guest", allowed | {"read": r"^amq\.topic$"})
+    assert "billing" in migration.refusal("login", "cutover")
+    new.api("PUT", "permissions/{vhost}/guest", allowed)
     assert migration.cut_over()["messages"] == 5
     send(new, "/topic/prices", numbers(5, 5))
     assert "billing" in migration.refusal("busy", "rollback", "--all")
@@ -70,13 +82,14 @@ def test_a_subscribers_backlog_moves_here_but_prevents_a_rollback(new, migration
 
 def test_scheduled_messages_follow_and_keep_their_delay(old, new, migration):
     send(new, "/queue/reminders", [b"now"])
-    with Stomp(new.ports["any"]) as client:
-        # `request` would turn the underscores of the header into hyphens.
-        head = "SEND\ndestination:/queue/reminders\npersistent:true\nreceipt:done"
-        client.write(f"{head}\nAMQ_SCHEDULED_DELAY:3600000\n\nlater\0".encode())
-        client.read("RECEIPT")
+    # ActiveMQ creates the second queue only when its job fires.
+    for destination in ("/queue/reminders", "/queue/unused", "/topic/prices"):
+        schedule(new, destination)
     assert migration.cut_over()["messages"] == 1
+    wait(lambda: migration.status()["remaining"] == 0)
+    assert "topics" in migration.refusal("loss", "rollback", "--all")
     migration.migrate("finish")
     assert old.read("ScheduledMessageCount", "service=JobScheduler,name=JMS") == 0
     assert new.count("reminders") == 1
-    wait(lambda: new.api("GET", "scheduled/{vhost}"), lambda jobs: "reminders" in str(jobs))
+    jobs = str(new.api("GET", "scheduled/{vhost}"))
+    assert all(name in jobs for name in ("reminders", "unused", "prices"))

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use isthmus_api::migrations::MoveKind;
 use isthmus_bridge::old_broker::{Alignment, Contents, SCHEDULER};
-use isthmus_broker::{Leader, QueueEntry, QueueStats, Topology, Unrestricted};
+use isthmus_broker::{
+    JobFilter, Leader, QueueEntry, QueueStats, Scheduler, Topology, Unrestricted,
+};
 use isthmus_contract::Command;
 use isthmus_model::internal::Internal;
 use isthmus_model::{CommandError, Lifetime, QueueDef, TopologyChange};
@@ -18,6 +20,9 @@ use crate::snapshot::{Backlog, QueueKey, Role, Room, Snapshot};
 
 /// Queues that are read in one turn.
 const SLICE: usize = 200;
+
+/// Bounds the cost of a check.
+const JOBS_MAX: usize = 1_000;
 
 /// A queue of this broker.
 pub(super) struct Local {
@@ -250,6 +255,20 @@ impl Live<'_> {
         vhosts: Vec<String>,
     ) -> Result<(), CommandError> {
         let vhost = vhosts.first().cloned().unwrap_or_default();
+        // Jobs fire here, and only queues pass their messages on.
+        if self.old.address().is_activemq {
+            let operator = self.coordinator.broker.operator().await?;
+            let mut scheduler =
+                Scheduler::new(operator, Box::new(Unrestricted), vhost.as_str().into());
+            let (jobs, more) = scheduler.list(&JobFilter::between(None, None), 0, JOBS_MAX).await?;
+            if jobs.iter().any(|it| !it.exchange.is_empty()) {
+                snapshot.immovable.push("scheduled messages for topics".to_owned());
+            } else if more.is_some() {
+                snapshot.immovable.push(format!(
+                    "any scheduled messages for topics, after the first {JOBS_MAX} jobs"
+                ));
+            }
+        }
         let read = self.inspect(move |leader| {
             let is_moved = |vhost: &str| vhosts.iter().any(|it| it == vhost);
             let mut retained = leader.dispatcher().retained().iter();

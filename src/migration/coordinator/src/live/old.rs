@@ -86,9 +86,19 @@ impl Live<'_> {
     ) {
         for subscriber in &contents.subscribers {
             let login = logins.iter().find(|it| it.client_ids.contains(&subscriber.client_id));
-            let seen = login.and_then(|it| Some(it.here.as_ref().ok()?.name().to_string()));
-            let owner = seen.or_else(|| subscriber.user.clone()).or_else(|| self.owner.clone());
+            let seen = login.and_then(|it| it.here.as_ref().ok().cloned());
+            let owner = seen.as_ref().map(|it| it.name().to_string());
+            let owner = owner.or_else(|| subscriber.user.clone()).or_else(|| self.owner.clone());
             let client = (vhost, subscriber.client_id.as_str());
+            if let Some(name) = &owner
+                && let Err(error) = self.old.check_subscriber(client, contents, (name, seen)).await
+            {
+                snapshot.refusals.push(format!(
+                    "user '{name}' could not read the durable subscriptions of '{}': {error}; see \
+                     client-ids in the plan's report",
+                    client.1
+                ));
+            }
             let copied =
                 self.old.copy_subscriptions(client, contents, owner, alignment == Alignment::Check);
             if let Err(problem) = copied.await {
@@ -147,7 +157,7 @@ impl Live<'_> {
         if !with_clients {
             return Ok(snapshot);
         }
-        snapshot.refusals = clients::refusals(&logins, &uses).await;
+        snapshot.refusals.extend(clients::refusals(&logins, &uses).await);
         snapshot.unprepared.extend(self.manual_moves());
         let retained = "retained MQTT messages, which the old broker does not list";
         match logins.iter().any(|it| it.protocol == RelayProtocol::Mqtt) {

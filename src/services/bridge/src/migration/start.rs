@@ -364,9 +364,9 @@ impl Starting<'_> {
                 "name the owner (--owner): the user that the subscriber logs in as",
             ));
         };
-        // Nobody else could ever read the subscription.
+        // Nobody else could ever read the subscription. A cutover also knows users of other backends.
         let user = (self.acting.bridges.shared.users)(owner);
-        if check_access(&*user, self.acting.vhost, &[]).await.is_err() {
+        if !self.request.is_cutover && check_access(&*user, self.acting.vhost, &[]).await.is_err() {
             return Err(invalid(format!(
                 "the owner '{owner}' is no user with permissions in this vhost; a subscriber of \
                  another backend must first connect here once"

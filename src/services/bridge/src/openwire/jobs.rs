@@ -3,12 +3,13 @@
 //! In each round the bridge browses all jobs into a temporary queue, and sends a last message there
 //! itself. It forwards each job with the time that is left, and then removes it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use isthmus_contract::jms::{Destination, Kind, Schedule, binding_key};
+use isthmus_model::Table;
 use isthmus_model::jobs::JOB_ID;
 use isthmus_openwire::client::{Consumer, Dispatch, Event, Ticket, request_head};
 use tokio::time::Instant;
@@ -16,8 +17,9 @@ use tokio::time::Instant;
 use super::Connection;
 use super::source::{bytes_max, message};
 use crate::context::Context;
-use crate::definition::Uri;
+use crate::definition::{Output, Queue, Uri};
 use crate::end::{Failure, Received, Source, Work};
+use crate::local::ensure_queue;
 use crate::message::{Id, Receipt, Unread, hash};
 use crate::migration::topics::overlap;
 
@@ -29,6 +31,10 @@ const ROUND_PAUSE: Duration = Duration::from_secs(10);
 
 /// A job that fires sooner is left to do so, because it could fire at both brokers.
 const MARGIN_MS: i64 = 10_000;
+
+/// The time that is left of a job is current only when it is read. One that cannot be stored within
+/// this time is read again in a later round.
+const STORED_WITHIN: Duration = Duration::from_millis(MARGIN_MS as u64 / 2);
 
 struct JobSource {
     cx: Arc<Context>,
@@ -42,6 +48,8 @@ struct JobSource {
     skipped: u64,
     backlog: Option<u64>,
     unread: Unread,
+    /// The queues of those jobs. ActiveMQ creates one only when its job fires.
+    undeclared: BTreeSet<String>,
     last_tag: u64,
     unsettled: BTreeMap<u64, (Ticket, String)>,
     /// By the ids of the requests to remove them.
@@ -66,6 +74,7 @@ pub(super) async fn open(
         skipped: 0,
         backlog: None,
         unread: Unread::default(),
+        undeclared: BTreeSet::new(),
         last_tag: 0,
         unsettled: BTreeMap::new(),
         removing: HashMap::new(),
@@ -107,6 +116,24 @@ impl JobSource {
         (self.next_round, self.skipped) = (None, 0);
     }
 
+    /// It can be interrupted and repeated.
+    async fn declare_queues(&mut self) -> Result<(), Failure> {
+        let (cx, is_due) = (&*self.cx, !self.undeclared.is_empty());
+        let (Output::Local(place, _), Some(_), true) =
+            (&cx.definition.output, &cx.definition.migration, is_due)
+        else {
+            self.undeclared.clear();
+            return Ok(());
+        };
+        let client = cx.client(place).await?;
+        while let Some(name) = self.undeclared.first().cloned() {
+            let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
+            ensure_queue(cx, &client, &place.vhost, &queue).await?;
+            self.undeclared.pop_first();
+        }
+        Ok(())
+    }
+
     /// Returns whether the job is forwarded.
     fn take(&mut self, dispatch: &Dispatch<'_>, frame: &Bytes) -> bool {
         let Some(to) = dispatch.original_destination() else {
@@ -123,7 +150,9 @@ impl JobSource {
         }
         let now_ms = self.cx.env().now_ms().cast_signed();
         let moved = dispatch.job().and_then(|(id, sent_ms, schedule)| {
-            let schedule = remaining(schedule, sent_ms, now_ms)?;
+            // Only ActiveMQ can expand a list of destinations.
+            let schedule =
+                remaining(schedule, sent_ms, now_ms).filter(|_| !to.key.contains(','))?;
             Some((id, dispatch.store_job(&schedule, now_ms, bytes_max(&self.cx)).ok()?, schedule))
         });
         let Some((job_id, stored, schedule)) = moved else {
@@ -134,6 +163,8 @@ impl JobSource {
         self.last_tag += 1;
         message.receipt = Receipt { tag: self.last_tag, id: Some(hash(&[job_id.as_bytes()])) };
         message.scheduling = Some(schedule.flags());
+        message.expiry.deadline = Some(Instant::now() + STORED_WITHIN);
+        self.undeclared.extend(to.is_queue().then(|| to.key.to_string()));
         message.check_size(self.cx.shared.message_bytes_max);
         self.unsettled.insert(self.last_tag, (dispatch.ticket(), job_id));
         self.unread.push(message);
@@ -180,6 +211,7 @@ impl Source for JobSource {
                 if !removed.is_empty() {
                     return Ok(Received::Confirmed(removed));
                 }
+                self.declare_queues().await?;
                 if let Some(messages) = self.unread.take(room) {
                     return Ok(Received::Messages(messages));
                 }
@@ -198,6 +230,13 @@ impl Source for JobSource {
             tickets.push(ticket);
         }
         self.connection.send(|it, out| it.acknowledge(out, &tickets));
+    }
+
+    fn return_expired(&mut self, receipts: &[Receipt]) -> bool {
+        let jobs = receipts.iter().filter_map(|it| self.unsettled.remove(&it.tag));
+        let tickets = Vec::from_iter(jobs.map(|(ticket, _)| ticket));
+        self.connection.send(|it, out| it.acknowledge(out, &tickets));
+        true
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_api::migrations::{MoveKind, StartMoves};
-use isthmus_broker::Unrestricted;
-use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError};
+use isthmus_broker::{Unrestricted, User};
+use isthmus_model::{Action, BRIDGE_CLIENT_PREFIX, CommandError, Resource};
 use parking_lot::Mutex;
 use serde_json::{Map, Value as Json, json};
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tracing::Instrument;
 
 use super::{Contents, OldBroker, Side, TEMPLATE};
-use crate::context::Context;
+use crate::context::{Context, check_access};
 use crate::definition::Output;
 use crate::definition::migration::{
     FILTER_PROPERTY, PROTOCOL, ROLLBACK_IDS, STREAM_CONSUMERS, STREAM_PORT,
@@ -30,6 +30,7 @@ use crate::migration::actions::{Acting, value};
 use crate::migration::compare::align;
 use crate::migration::definitions::{Protocol, reversed_queue};
 use crate::migration::start::Starting;
+use crate::migration::subscribers::queues_of;
 use crate::migration::survey::Survey;
 use crate::migration::{bridge_name, names, replaced, tally, topology};
 use crate::open::open_source;
@@ -236,13 +237,33 @@ impl OldBroker {
             ));
         }
         let exists = |old| {
-            let mut names = crate::migration::subscribers::queues_of(old).into_iter().flatten();
+            let mut names = queues_of(old).into_iter().flatten();
             names.any(|name| topology.queue(vhost, &name).is_ok())
         };
         if own.into_iter().all(exists) {
             return Ok(());
         }
         self.subscription_ends((vhost, client_id), survey, owner, preview).await.map(drop)
+    }
+
+    /// Checks that `user`, or else this broker's own user `name`, may read the durable subscriptions
+    /// of `client_id`.
+    ///
+    /// # Errors
+    /// The permission that it lacks.
+    pub async fn check_subscriber(
+        &self,
+        (vhost, client_id): (&str, &str),
+        contents: &Contents,
+        (name, user): (&str, Option<Arc<dyn User>>),
+    ) -> Result<(), CommandError> {
+        let user = user.unwrap_or_else(|| (self.bridges.shared.users)(name));
+        let all = contents.survey.iter().flat_map(|it| &it.subscriptions);
+        let queues = Vec::from_iter(
+            all.filter(|it| it.client_id == client_id).filter_map(queues_of).map(|[_, jms]| jms),
+        );
+        let needed = Vec::from_iter(queues.iter().map(|it| (Action::Read, Resource::Queue(it))));
+        check_access(&*user, vhost, &needed).await
     }
 
     async fn transfer_keys(&self, transfer: &Transfer<'_>) -> Result<Map<String, Json>, String> {
