@@ -148,7 +148,10 @@ proptest! {
         let sent = amqp::from_neutral(&properties);
         let received = mqtt_head(&Amqp091Encoding.properties(&sent));
         let back = amqp::from_neutral(&MqttEncoding.properties(&received));
-        prop_assert_eq!(Amqp091Encoding.properties(&back), by_way_of_mqtt(properties));
+        let mut back = Amqp091Encoding.properties(&back);
+        // AMQP 0-9-1 returns headers with overlong names after all others.
+        back.headers.0.sort_by_key(|(name, _)| name == mqtt::REPLY_TO_TOPIC);
+        prop_assert_eq!(back, by_way_of_mqtt(properties));
     }
 
     #[test]
