@@ -19,6 +19,7 @@ pytestmark = pytest.mark.soak_only
 ROUTES = "docs/reference/api-routes.md"
 # The changelog lists these.
 REMOVED = ("/behaviours",)
+REMOVED_METRICS = ("isthmus_migration_queues", "isthmus_migration_old_consumers")
 REMOVED_FIELDS = re.compile(
     r"\.parts\.behaviours|\.database\.(mapping|time_zone|replaced_identity)"
     # Only a query's rejected records had a size limit in the archive.
@@ -72,7 +73,7 @@ def metrics(site):
     for name, labels in re.findall(r"^(\w+)(\{.*})? \S+$", text, re.MULTILINE):
         for label in re.findall(r'(\w+)="(?:[^"\\]|\\.)*"', labels):
             found.setdefault(name, {})[label] = True
-    return found
+    return {name: labels for name, labels in found.items() if name not in REMOVED_METRICS}
 
 
 def fields(site):
