@@ -1,5 +1,7 @@
 //! Texts with parts of a message in them, such as `eu.${routing_key}`.
 
+use std::borrow::Cow;
+
 use isthmus_mqtt::convert::topic::swapped_text;
 
 use crate::message::{Message, text_of};
@@ -16,6 +18,8 @@ enum Piece {
     /// A level of the topic, counted from 0.
     Level(usize),
     MessageId,
+    CorrelationId,
+    ReplyTo,
     Group,
     Header(String),
 }
@@ -48,6 +52,8 @@ impl Template {
                 ("routing_key", _) => Piece::RoutingKey,
                 ("topic", _) => Piece::Topic,
                 ("message_id", _) => Piece::MessageId,
+                ("correlation_id", _) => Piece::CorrelationId,
+                ("reply_to", _) => Piece::ReplyTo,
                 ("group", _) => Piece::Group,
                 _ if name.starts_with("topic.") => {
                     let level = name["topic.".len()..].parse::<usize>().ok();
@@ -55,8 +61,8 @@ impl Template {
                     Piece::Level(level.ok_or("in ${topic.N}, N is the number of a level, from 1")?)
                 }
                 _ => {
-                    let all =
-                        "exchange, routing_key, topic, topic.N, message_id, group and header.NAME";
+                    let all = "exchange, routing_key, topic, topic.N, message_id, correlation_id, \
+                               reply_to, group and header.NAME";
                     return Err(format!("unknown variable '{name}'; expected one of: {all}"));
                 }
             });
@@ -81,21 +87,39 @@ impl Template {
 
     /// The text for `message`. What the message lacks is empty.
     pub(crate) fn render(&self, message: &Message) -> String {
+        let out = self.render_with(message, String::push_str);
+        if self.is_topic { swapped_text(&out) } else { out }
+    }
+
+    /// As [`Template::render`], but `append` adds each value from the message, and can escape it.
+    pub(crate) fn render_with(
+        &self,
+        message: &Message,
+        mut append: impl FnMut(&mut String, &str),
+    ) -> String {
         let (mut out, properties) = (String::new(), &message.properties);
         for piece in &self.pieces {
-            match piece {
-                Piece::Text(text) => out.push_str(text),
-                Piece::Exchange => out.push_str(&message.exchange),
-                Piece::RoutingKey => out.push_str(&message.routing_key),
-                Piece::Topic => out.push_str(&swapped_text(&message.routing_key)),
-                Piece::Level(level) => {
-                    out.extend(message.routing_key.split('.').nth(*level).map(swapped_text));
+            let value: Option<Cow<str>> = match piece {
+                Piece::Text(text) => {
+                    out.push_str(text);
+                    continue;
                 }
-                Piece::MessageId => out.extend(properties.message_id.as_ref().map(text_of)),
-                Piece::Group => out.extend(properties.group_id.as_deref()),
-                Piece::Header(name) => out.extend(properties.headers.get(name).map(text_of)),
-            }
+                Piece::Exchange => Some(Cow::from(&message.exchange)),
+                Piece::RoutingKey => Some(Cow::from(&message.routing_key)),
+                Piece::Topic => Some(swapped_text(&message.routing_key).into()),
+                Piece::Level(level) => {
+                    message.routing_key.split('.').nth(*level).map(swapped_text).map(Cow::from)
+                }
+                Piece::MessageId => properties.message_id.as_ref().map(text_of).map(Cow::from),
+                Piece::CorrelationId => {
+                    properties.correlation_id.as_ref().map(text_of).map(Cow::from)
+                }
+                Piece::ReplyTo => properties.reply_to.as_deref().map(Cow::from),
+                Piece::Group => properties.group_id.as_deref().map(Cow::from),
+                Piece::Header(name) => properties.headers.get(name).map(text_of).map(Cow::from),
+            };
+            append(&mut out, &value.unwrap_or_default());
         }
-        if self.is_topic { swapped_text(&out) } else { out }
+        out
     }
 }
