@@ -120,3 +120,42 @@ def test_no_other_identity_stands_in(
             reason = site.wait(name, "refused", "running", "idle")["reason"]
         assert proxy.logins == (set() if expected else {("process", None)})
         assert expected in reason if expected else reason is None
+
+
+class ExpiredInstance(Handler):
+    """Instance metadata while EC2 cannot renew credentials."""
+
+    def issue(self) -> None:
+        key = {"AccessKeyId": self.server.key, "SecretAccessKey": "s", "Token": "t"}
+        is_key = self.path.endswith("/role")
+        self.answer(self.server.status, key | {"Expiration": "2020-01-01T00:00:00Z"} if is_key else "role")
+
+    do_GET = do_PUT = issue
+
+
+def test_an_instances_last_credentials_are_used_until_they_are_refused(
+    far, sqs, name, tmp_path, monkeypatch
+):
+    url = make_queue(sqs, name)
+    with Server(ExpiredInstance) as metadata, FaultySqs(far.ports["aws"]) as proxy:
+        metadata.key, metadata.status = "old", 200
+        monkeypatch.setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata.url)
+        monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "false")
+        grant = f'vhosts = ["/"], resources = ["{url}"], endpoints = ["{proxy.url}"]'
+        keys = {"dest_protocol": "sqs", "dest_uri": url, "aws_region": REGION, "aws_endpoint": proxy.url}
+        with Site(tmp_path / "data", {"bridge_grants": f'[{{credentials = "default", {grant}}}]'}) as site:
+            for bridge, metadata.status in [("expired", 200), ("down", 500)]:
+                site.fill(bridge, [b"a"])
+                site.bridge(bridge, src_queue=bridge, **keys)
+                site.wait(bridge, forwarded=1)
+            assert proxy.logins == {("old", "t")}
+
+            metadata.key, metadata.status = "new", 200
+            proxy.faults["SendMessageBatch"] = ["deny"]
+            site.publish("down", [b"b"])
+            site.wait("down", forwarded=2)
+            assert ("new", "t") in proxy.logins
+
+            metadata.status = 404
+            site.bridge("detached", src_queue="detached", **keys)
+            assert "no IAM role" in site.wait("detached", "refused")["reason"]

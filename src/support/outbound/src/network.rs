@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::aws::InstanceCredentials;
 use crate::proxy::Proxies;
 use crate::{Connector, Error, Proxy, Tls};
 
@@ -30,6 +31,7 @@ struct Inner {
     settings: NetworkSettings,
     tls: Tls,
     variables: BTreeMap<String, String>,
+    instance_credentials: InstanceCredentials,
 }
 
 /// No proxy, no environment variables, and the system's CAs.
@@ -57,7 +59,12 @@ impl Network {
     }
 
     fn of(settings: NetworkSettings, tls: Tls, variables: BTreeMap<String, String>) -> Network {
-        Network(Arc::new(Inner { settings, tls, variables }))
+        let instance_credentials = InstanceCredentials::default();
+        Network(Arc::new(Inner { settings, tls, variables, instance_credentials }))
+    }
+
+    pub(crate) fn instance_credentials(&self) -> &InstanceCredentials {
+        &self.0.instance_credentials
     }
 
     /// A connector with the configured proxy and CAs, for addresses that the operator has chosen,

@@ -213,10 +213,9 @@ impl Client {
                 return Ok(response);
             }
             let error = Error::of_response(api, &response);
-            // If our clock is off, the request is signed again with the service's time.
             if !(std::mem::take(&mut is_first)
                 && error.failure.state == State::Refused
-                && self.signer.correct_clock(&response))
+                && self.signer.handle_refusal(&response).await)
             {
                 return if matches!(api, Api::Lambda) { Ok(response) } else { Err(error) };
             }

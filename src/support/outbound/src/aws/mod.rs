@@ -27,6 +27,8 @@ use reqsign_core::time::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use self::credentials::Found;
+pub(crate) use self::credentials::InstanceCredentials;
 pub use self::endpoints::{Environment, is_region, standard_endpoint};
 pub use self::files::parse as parse_shared_file;
 use self::hashes::Hashes;
@@ -44,7 +46,7 @@ const RENEWAL_S: i64 = 300;
 /// reqsign does not sign with credentials that expire within this time.
 const HEADROOM_S: i64 = 10;
 
-/// The pause after a failed renewal, while the old credentials are still valid.
+/// The pause after a failed renewal, while the old credentials are still valid or AWS refuses them.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 
 /// The time allowed for finding credentials.
@@ -128,10 +130,18 @@ pub struct Signer {
     source: CredentialSource,
     network: Network,
     region: String,
-    /// The credentials, and when to renew them.
-    cached: Mutex<Option<(Arc<Credential>, Instant)>>,
+    cached: Mutex<Option<Cached>>,
     /// How far the service's clock is ahead of ours.
     skew_s: AtomicI64,
+}
+
+struct Cached {
+    credential: Arc<Credential>,
+    /// When their source was last asked, and how long after that it is asked again.
+    asked_at: Instant,
+    keep: Duration,
+    /// Whether they are an instance's, and in use after their expiry.
+    is_overdue: bool,
 }
 
 impl Signer {
@@ -190,9 +200,19 @@ impl Signer {
         Ok(Request::from_parts(head, body))
     }
 
-    /// Adopts the service's time from a response that refused a request. Returns whether the clocks
-    /// differed, so that the request is worth another try.
-    pub fn correct_clock(&self, refusal: &Response<Bytes>) -> bool {
+    /// Learns from a response that refused a request. Returns whether the request is worth another
+    /// signature: the clocks differed, or expired credentials are due for renewal.
+    pub async fn handle_refusal(&self, refusal: &Response<Bytes>) -> bool {
+        let mut cached = self.cached.lock().await;
+        let is_due = cached.as_mut().filter(|it| it.is_overdue).is_some_and(|overdue| {
+            overdue.keep = RENEWAL_PAUSE;
+            overdue.asked_at.elapsed() >= RENEWAL_PAUSE
+        });
+        self.correct_clock(refusal) || is_due
+    }
+
+    /// Adopts the service's time. Returns whether the clocks differed.
+    fn correct_clock(&self, refusal: &Response<Bytes>) -> bool {
         let date = refusal.headers().get(DATE).and_then(|date| date.to_str().ok());
         let Some(Ok(theirs)) = date.map(Timestamp::parse_rfc2822) else { return false };
         let differs = (theirs.as_second() - self.now_s()).abs() >= SKEW_S_MIN;
@@ -211,38 +231,77 @@ impl Signer {
         credential.expires_in.map(|end| end.as_second() - self.now_s() - HEADROOM_S)
     }
 
+    fn has_expired(&self, credential: &Credential) -> bool {
+        self.seconds_left(credential).is_some_and(|left| left <= 0)
+    }
+
     async fn credential(&self) -> Result<Arc<Credential>, Error> {
         let mut cached = self.cached.lock().await;
-        if let Some((credential, _)) = cached.as_ref().filter(|(_, due)| Instant::now() < *due) {
-            return Ok(Arc::clone(credential));
+        if let Some(cached) = cached.as_ref().filter(|it| Instant::now() < it.asked_at + it.keep) {
+            return Ok(Arc::clone(&cached.credential));
         }
-        let (credential, keep) = match (Box::pin(self.search()).await, cached.take()) {
-            (Ok(new), _) => {
+        let is_valid = |old: &Credential| self.seconds_left(old).is_some_and(|left| left > 0);
+        let (credential, keep, is_overdue) = match (Box::pin(self.search()).await, cached.take()) {
+            (Ok(mut new), _) => {
+                // reqsign would refuse to sign, but only AWS knows whether it still accepts them.
+                let is_overdue = self.has_expired(&new);
+                new.expires_in.take_if(|_| is_overdue);
                 let before_expiry = |left: i64| (left - RENEWAL_S).max(left / 2).max(1);
                 let keep_s = self.seconds_left(&new).map_or(RENEWAL_S, before_expiry);
-                (Arc::new(new), Duration::from_secs(keep_s.unsigned_abs()))
+                (Arc::new(new), Duration::from_secs(keep_s.unsigned_abs()), is_overdue)
             }
-            (Err(_), Some((old, _))) if self.seconds_left(&old).is_some_and(|left| left > 0) => {
-                (old, RENEWAL_PAUSE)
+            (Err(_), Some(old)) if is_valid(&old.credential) => {
+                (old.credential, RENEWAL_PAUSE, false)
             }
             (Err(error), _) => return Err(error),
         };
-        *cached = Some((Arc::clone(&credential), Instant::now() + keep));
+        let asked_at = Instant::now();
+        *cached = Some(Cached { credential: Arc::clone(&credential), asked_at, keep, is_overdue });
         Ok(credential)
     }
 
+    /// Only an instance's credentials may have expired.
     async fn search(&self) -> Result<Credential, Error> {
         let search = credentials::find(&self.network, &self.source, &self.region);
         let reason = match timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Ok(found)) => match found.expires_in {
-                Some(end) if self.seconds_left(&found) <= Some(0) => {
+            Ok(Ok(Found { credential, is_of_instance })) => match credential.expires_in {
+                Some(end) if !is_of_instance && self.has_expired(&credential) => {
                     format!("they expired at {end}; check their source and this machine's clock")
                 }
-                _ => return Ok(found),
+                _ => return Ok(credential),
             },
             Ok(Err(reason)) => reason,
             Err(_) => format!("the source did not respond within {SEARCH_TIMEOUT:?}"),
         };
         Err(Error::Invalid(format!("no AWS credentials from source '{:?}': {reason}", self.source)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_renews_only_overdue_credentials_and_only_after_a_pause() {
+        for (is_overdue, age, expected) in [
+            (true, RENEWAL_PAUSE, "new"),
+            (true, Duration::ZERO, "old"),
+            (false, RENEWAL_PAUSE, "old"),
+        ] {
+            let source =
+                CredentialSource::Static { key_id: "new".into(), secret: "s".into(), token: None };
+            let signer = Signer::new(&Network::default(), source, "eu-west-1");
+            *signer.cached.lock().await = Some(Cached {
+                credential: Arc::new(Credential {
+                    access_key_id: "old".into(),
+                    ..Credential::default()
+                }),
+                asked_at: Instant::now() - age,
+                keep: Duration::from_secs(RENEWAL_S.unsigned_abs()),
+                is_overdue,
+            });
+            assert_eq!(signer.handle_refusal(&Response::default()).await, expected == "new");
+            assert_eq!(signer.credential().await.expect("static").access_key_id, expected);
+        }
     }
 }

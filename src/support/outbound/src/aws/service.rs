@@ -76,8 +76,8 @@ impl Service {
         &self.endpoint
     }
 
-    /// Signs and sends `request`, whose URI is a path such as `/`. If the service refuses it and the
-    /// clocks differ, it is signed again with the service's time and sent once more.
+    /// Signs and sends `request`, whose URI is a path such as `/`. If the service refuses it and
+    /// another signature [may help](Signer::handle_refusal), it is sent once more.
     ///
     /// # Errors
     /// If there are no credentials, or there is no response within `timeout`. No status is an error.
@@ -128,7 +128,7 @@ impl Service {
             let response = send(&self.http, signed, timeout).await?;
             let is_refused =
                 matches!(response.status(), StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN);
-            if is_refused && signer.correct_clock(&response) {
+            if is_refused && signer.handle_refusal(&response).await {
                 return send(&self.http, signer.sign(self.name, request).await?, timeout).await;
             }
             Ok(response)

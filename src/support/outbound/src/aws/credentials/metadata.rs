@@ -1,7 +1,9 @@
 //! The credentials of a container and of an EC2 instance. These requests never use a proxy: it would
 //! see the credentials, or return those of its own machine.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +20,29 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The agents of ECS and of EKS Pod Identity.
 const AGENTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "fd00:ec2::23"];
+
+/// The last credentials from each endpoint of instance metadata. They outlive signers, because
+/// bridges and backups create new ones, also while the endpoint is down.
+#[derive(Default)]
+pub(crate) struct InstanceCredentials(Mutex<BTreeMap<String, Credential>>);
+
+impl InstanceCredentials {
+    /// Remembers what `endpoint` has returned, or falls back to its last credentials.
+    fn update(&self, endpoint: &str, fetched: Result<Option<Credential>>) -> Result<Credential> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match fetched {
+            Ok(Some(new)) => {
+                last.insert(endpoint.to_owned(), new.clone());
+                Ok(new)
+            }
+            Ok(None) => {
+                last.remove(endpoint);
+                Err("the instance has no IAM role".to_owned())
+            }
+            Err(why) => last.get(endpoint).cloned().ok_or(why),
+        }
+    }
+}
 
 /// `None` if no endpoint is set.
 pub(super) async fn container(network: &Network) -> Result<Option<Credential>> {
@@ -78,12 +103,16 @@ pub(super) async fn instance(environment: &Environment) -> Result<Credential> {
         };
         let role = get("").await;
         if role.as_ref().is_ok_and(|response| response.status() == 404) {
-            return Err("the instance has no IAM role".to_owned());
+            return Ok(None);
         }
         let role = String::from_utf8_lossy(&body(role)?).trim().to_owned();
-        Issued::of_json(&body(get(&role).await)?)
+        Issued::of_json(&body(get(&role).await)?).map(Some)
     };
-    fetching.await.map_err(|why| format!("instance metadata: {why}"))
+    // Each of its requests may hang, and the signer's own timeout would skip the fallback.
+    let fetched = tokio::time::timeout(3 * TIMEOUT, fetching).await;
+    let fetched = fetched.unwrap_or_else(|_| Err("it did not respond".to_owned()));
+    let found = network.instance_credentials().update(base, fetched);
+    found.map_err(|why| format!("instance metadata: {why}"))
 }
 
 /// The token of IMDSv2; `None` to use version 1. In a container the response does not arrive if the

@@ -17,6 +17,7 @@ use reqsign_aws_core::Credential;
 use reqsign_core::time::Timestamp;
 use serde::Deserialize;
 
+pub(crate) use self::metadata::InstanceCredentials;
 use super::files::{Files, Section, selected_profile};
 use super::{CredentialSource, Environment, Service, ServiceSettings};
 use crate::Network;
@@ -33,15 +34,28 @@ const EXCERPT_CHARS_MAX: usize = 400;
 /// An error names its cause, and has no secret.
 type Result<T> = std::result::Result<T, String>;
 
+/// Credentials, and whether they are an instance's. AWS may accept those after their expiry, for as
+/// long as EC2 cannot renew them.
+pub(super) struct Found {
+    pub(super) credential: Credential,
+    pub(super) is_of_instance: bool,
+}
+
+impl From<Credential> for Found {
+    fn from(credential: Credential) -> Found {
+        Found { credential, is_of_instance: false }
+    }
+}
+
 /// Looks for the credentials of `source`. Roles are assumed at the STS endpoint of `region`.
 pub(super) async fn find(
     network: &Network,
     source: &CredentialSource,
     region: &str,
-) -> Result<Credential> {
+) -> Result<Found> {
     let search = || Search { network, environment: Environment::of(network, Some(source)), region };
     let unset = |variables: &str| format!("{variables} is not set");
-    match source {
+    let credential = match source {
         CredentialSource::Static { key_id, secret, token } => Ok(Credential {
             access_key_id: key_id.clone(),
             secret_access_key: secret.clone(),
@@ -60,7 +74,7 @@ pub(super) async fn find(
                  the key test, or an access key"
                 .to_owned())
         }
-        CredentialSource::Default => search().default_chain().await,
+        CredentialSource::Default => return search().default_chain().await,
         CredentialSource::Environment => {
             of_variables(network)?.ok_or_else(|| unset("AWS_ACCESS_KEY_ID"))
         }
@@ -77,8 +91,9 @@ pub(super) async fn find(
         CredentialSource::Container => metadata::container(network).await?.ok_or_else(|| {
             unset("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or AWS_CONTAINER_CREDENTIALS_FULL_URI")
         }),
-        CredentialSource::Instance => metadata::instance(&search().environment).await,
-    }
+        CredentialSource::Instance => return search().instance().await,
+    };
+    credential.map(Found::from)
 }
 
 /// One look-up.
@@ -89,9 +104,9 @@ struct Search<'s> {
 }
 
 impl Search<'_> {
-    async fn default_chain(&self) -> Result<Credential> {
+    async fn default_chain(&self) -> Result<Found> {
         if let Some(found) = of_variables(self.network)? {
-            return Ok(found);
+            return Ok(found.into());
         }
         let files = Files::read(self.network)?;
         let name = selected_profile(self.network).unwrap_or("default");
@@ -100,15 +115,19 @@ impl Search<'_> {
             _ => files.existing_profile(name)?,
         };
         if let Some(found) = self.profile(&files, name, profile, true).await? {
-            return Ok(found);
+            return Ok(found.into());
         }
         if let Some(found) = metadata::container(self.network).await? {
-            return Ok(found);
+            return Ok(found.into());
         }
-        metadata::instance(&self.environment).await.map_err(|why| {
+        self.instance().await.map_err(|why| {
             let places = &files.places;
             format!("none are set in the environment or for profile '{name}' in {places}; {why}")
         })
+    }
+
+    async fn instance(&self) -> Result<Found> {
+        Ok(Found { credential: metadata::instance(&self.environment).await?, is_of_instance: true })
     }
 
     /// Calls STS or IAM Identity Center, with the proxy and the CAs.
