@@ -9,7 +9,7 @@ import pytest
 
 from generated_aws import COUNT, MARKS, TRACE, attribute, seen, sends
 from proxies import FaultySqs, Handler, Server
-from sites import KEY, aws_client, receive, until
+from sites import DUPLICATE, KEY, aws_client, receive, until
 from suite_aws import from_sqs, left_in, make_queue, to_sqs
 from suite_differential import Account
 
@@ -212,3 +212,15 @@ def test_a_topic_in_the_wrong_region_holds_messages(near, name):
         near.bridge(name, src_queue=name, **to_sns("arn:aws:sns:eu-west-2:1:t", server.url))
         until(lambda: server.publishes)
         assert "TopicArn" in near.wait(name, "refused", in_flight=2, rejected=0)["reason"]
+
+
+@pytest.mark.parametrize("knows_limit", [True, False])
+def test_batches_for_a_small_topic_mark_no_duplicates(near, aws, name, knows_limit):
+    arn, feeds = aws.topic(name, ["raw"])
+    aws.sns.set_topic_attributes(TopicArn=arn, AttributeName="MaximumMessageSize", AttributeValue="4096")
+    near.fill(name, [b"%01000d" % n for n in range(10)])
+    limit = {} if knows_limit else {"dest_message_bytes_max": 65536}
+    near.bridge(name, src_queue=name, **to_sns(arn, aws.url), **limit)
+    counts = near.wait(name, forwarded=10, rejected=0, repeated=0)["counts"]
+    assert (counts["requests_failed"] == 0) == knows_limit
+    assert not any(DUPLICATE in texts(message) for message in receive(aws.sqs, feeds["raw"], 10))

@@ -252,6 +252,8 @@ pub enum Verdict {
     Failed(String),
     /// It, or another message of its batch, will never be accepted. Each is sent again alone.
     Suspect,
+    /// The same, but the destination has stored nothing of the batch, so no duplicate can follow.
+    BatchRefused,
     /// It will never be accepted, for this reason.
     Rejected(String),
 }

@@ -21,8 +21,8 @@ use crate::meter::State;
 const SQS_BYTES_MAX: u64 = 1 << 20;
 const SNS_BYTES_MAX: u64 = 256 << 10;
 
-/// The least limit of a batch, however small its messages must be.
-const BATCH_BYTES_MIN: usize = 256 << 10;
+/// The least limit of a batch at SQS, however small the queue's messages must be.
+const SQS_BATCH_BYTES_MIN: usize = 256 << 10;
 
 /// The class name in the pointers of AWS's extended clients.
 const POINTER_CLASS: &str = "software.amazon.payloadoffloading.PayloadS3Pointer";
@@ -59,6 +59,12 @@ impl AwsDestination {
         Arc::clone(&self.how.lock())
     }
 
+    /// A topic's limit for a message also applies to a whole batch.
+    fn request_bytes_max(&self, how: &Sending) -> usize {
+        let least = if self.client.service.is_sns { 0 } else { SQS_BATCH_BYTES_MIN };
+        message_bytes_max(how).max(least)
+    }
+
     /// Reads the size limit again. Returns whether it differs from the one in `used`.
     async fn has_new_limit(&self, used: &Sending) -> Result<bool, Failure> {
         let message_bytes_max = self.client.attribute("MaximumMessageSize").await?;
@@ -77,7 +83,8 @@ impl AwsDestination {
     ) -> Result<(), Failure> {
         let how = self.how();
         let result = self.send_batch(&how, batch, verdicts).await;
-        if !self.reads_limit || !has_rejections(verdicts) {
+        let was_refused = has_rejections(verdicts) || verdicts.contains(&Verdict::BatchRefused);
+        if !self.reads_limit || !was_refused {
             return result;
         }
         let has_changed = self.has_new_limit(&how).await;
@@ -141,7 +148,7 @@ impl AwsDestination {
     ) -> Result<(), Failure> {
         let (mut entries, mut places) =
             (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
-        let mut room = self.batch_bytes_max();
+        let mut room = self.request_bytes_max(how);
         for (at, message) in batch.iter().enumerate() {
             let entry = match self.entry(how, message).await.map_err(|it| it.failure.at("S3")) {
                 Ok(entry) => entry,
@@ -215,7 +222,7 @@ impl Destination for AwsDestination {
     }
 
     fn batch_bytes_max(&self) -> usize {
-        message_bytes_max(&self.how()).max(BATCH_BYTES_MIN)
+        self.request_bytes_max(&self.how())
     }
 
     fn share(&self) -> Option<Box<dyn Destination>> {

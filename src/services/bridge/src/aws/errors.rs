@@ -87,16 +87,14 @@ impl Error {
         places: impl Iterator<Item = usize>,
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
-        let verdict = match self.is_in_doubt || self.is_final {
-            true => Verdict::InDoubt,
-            false => Verdict::Retry(self.failure.clone()),
+        let verdict = match (self.is_final, self.is_in_doubt) {
+            (true, _) if verdicts.len() == 1 => Verdict::Rejected(self.failure.text.to_string()),
+            (true, _) => Verdict::BatchRefused,
+            (false, true) => Verdict::InDoubt,
+            (false, false) => Verdict::Retry(self.failure.clone()),
         };
         places.for_each(|at| verdicts[at] = verdict.clone());
-        if !self.is_final {
-            return Err(self.failure);
-        }
-        Verdict::blame(verdicts, &self.failure);
-        Ok(())
+        if self.is_final { Ok(()) } else { Err(self.failure) }
     }
 
     /// Whether the credentials are valid and lack a permission.

@@ -260,6 +260,7 @@ impl Pump<'_> {
                     }
                     counts.repeated += 1;
                 }
+                Verdict::BatchRefused => message.is_suspect = true,
                 Verdict::Failed(reason) => {
                     message.count_attempt();
                     counts.failed += 1;

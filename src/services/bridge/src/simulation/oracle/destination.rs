@@ -141,7 +141,10 @@ impl Oracle {
                     history.function_failures += 1;
                     history.has_failed_alone |= batch.len() == 1;
                 }
-                Verdict::Unsent | Verdict::Retry(_) | Verdict::Rejected(_) => {}
+                Verdict::Unsent
+                | Verdict::Retry(_)
+                | Verdict::BatchRefused
+                | Verdict::Rejected(_) => {}
             }
         }
     }
