@@ -3,11 +3,12 @@
 use super::{Commands, greet};
 use crate::codec::{MAGIC, Malformed, Reader, Text, VERSION_MAX, types, values};
 
-/// The options that change how a `ConnectionInfo` is encoded. Each applies if both sides offer it.
+/// The options of a `WireFormatInfo` that clients need. Each encoding applies if both sides offer it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WireFormat {
     is_tight: bool,
     has_cache: bool,
+    frame_bytes_max: Option<u64>,
 }
 
 impl WireFormat {
@@ -21,16 +22,27 @@ impl WireFormat {
         if kind != types::WIRE_FORMAT_INFO || r.array()? != *MAGIC {
             return Err(Malformed::Type(kind));
         }
-        let _version = r.i32()?;
+        let (_version, mut checks_size) = (r.i32()?, true);
         values::visit_map::<Malformed>(r.bytes()?.unwrap_or_default(), |name, value| {
             match name.0 {
                 b"TightEncodingEnabled" => offer.is_tight = value.is_true(),
                 b"CacheEnabled" => offer.has_cache = value.is_true(),
+                b"MaxFrameSize" => {
+                    offer.frame_bytes_max =
+                        value.long().filter(|max| *max > 0).map(i64::cast_unsigned);
+                }
+                b"MaxFrameSizeEnabled" => checks_size = value.is_true(),
                 _ => {}
             }
             Ok(())
         })?;
+        offer.frame_bytes_max.take_if(|_| !checks_size);
         Ok(offer)
+    }
+
+    /// The largest frame that is accepted, without its length prefix.
+    pub fn frame_bytes_max(self) -> Option<u64> {
+        self.frame_bytes_max
     }
 
     /// What both have offered.
@@ -39,6 +51,7 @@ impl WireFormat {
         WireFormat {
             is_tight: self.is_tight && other.is_tight,
             has_cache: self.has_cache && other.has_cache,
+            frame_bytes_max: self.frame_bytes_max.into_iter().chain(other.frame_bytes_max).min(),
         }
     }
 

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
-use hyper::Request;
+use hyper::{Request, Response};
 use isthmus_migrate::{Api, Error, Origin, Plan, activemq, rabbitmq};
 use isthmus_outbound::{BlockingClient, Connector, Tls};
 use serde_json::Value;
@@ -109,6 +109,26 @@ pub(super) struct SourceApi {
     authorization: Option<String>,
 }
 
+impl SourceApi {
+    fn send(&self, url: &str, origin: &str) -> Result<Response<Bytes>, String> {
+        let mut request = Request::get(url).header("origin", origin);
+        if let Some(authorization) = &self.authorization {
+            request = request.header("authorization", authorization);
+        }
+        let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
+        self.client.send(request, Some(RESPONSE_TIMEOUT)).map_err(|error| match error.to_string() {
+            what if what.contains("certificate") => format!("{what} (--source-ca-file)"),
+            what => format!("{what}; check the scheme, and that this is the management port"),
+        })
+    }
+}
+
+/// Jolokia may report the status only in the body.
+fn is_forbidden(response: &Response<Bytes>) -> bool {
+    response.status() == 403
+        || serde_json::from_slice(response.body()).is_ok_and(|body: Value| body["status"] == 403)
+}
+
 impl Api for SourceApi {
     fn url(&self) -> &str {
         &self.base
@@ -119,18 +139,13 @@ impl Api for SourceApi {
         let failed = |what: String| Error::new(Origin::whole(&url), what);
         // Jolokia refuses requests without an origin.
         let origin = self.base.split('/').take(3).collect::<Vec<_>>().join("/");
-        let mut request = Request::get(&url).header("origin", origin);
-        if let Some(authorization) = &self.authorization {
-            request = request.header("authorization", authorization);
+        let mut response = self.send(&url, &origin).map_err(failed)?;
+        // Behind a proxy that ends TLS, Jolokia 2 refuses an origin with https.
+        if let Some(host) = origin.strip_prefix("https://")
+            && is_forbidden(&response)
+        {
+            response = self.send(&url, &format!("http://{host}")).map_err(failed)?;
         }
-        let request = request.body(Bytes::new()).map_err(|error| failed(error.to_string()))?;
-        let response = self.client.send(request, Some(RESPONSE_TIMEOUT));
-        let response = response.map_err(|error| match error.to_string() {
-            what if what.contains("certificate") => failed(format!("{what} (--source-ca-file)")),
-            what => {
-                failed(format!("{what}; check the scheme, and that this is the management port"))
-            }
-        })?;
         let status = response.status();
         let advice = match status.as_u16() {
             200..=299 => match serde_json::from_slice(response.body()) {

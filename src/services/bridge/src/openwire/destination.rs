@@ -63,8 +63,20 @@ impl OpenWireDestination {
         let (head, body) = self.encode(message);
         let origin = message.origin.as_ref().map(|it| (it.kind(), it.name()));
         let origin = origin.as_ref().map(|(kind, name)| (*kind, name.as_str()));
+        let start = self.connection.wire.output.len();
         let sent = self.connection.send(|it, out| it.send(out, (kind, name), origin, &head, &body));
-        sent.map_err(|error| error.to_string())
+        let id = sent.map_err(|error| error.to_string())?;
+        // The server would close the connection without a reason. It does not count the length prefix.
+        let Connection { wire, server_format, .. } = &mut self.connection;
+        let bytes = (wire.output.len() - start - 4) as u64;
+        if let Some(max) = server_format.frame_bytes_max().filter(|max| bytes > *max) {
+            wire.output.truncate(start);
+            return Err(format!(
+                "it has {bytes} bytes with its headers, and the server's limit is {max} \
+                 (wireFormat.maxFrameSize)"
+            ));
+        }
+        Ok(id)
     }
 }
 

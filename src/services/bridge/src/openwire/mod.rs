@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use isthmus_model::{EncodingId, Encodings};
-use isthmus_openwire::client::{self, Commands, Event, Outgoing, Refusal, VERSION_MIN};
+use isthmus_openwire::client::{self, Commands, Event, Outgoing, Refusal, VERSION_MIN, WireFormat};
 use isthmus_openwire::codec::Malformed;
 
 use crate::context::Context;
@@ -32,6 +32,8 @@ struct Connection {
     id: String,
     version: u8,
     frame_bytes_max: u64,
+    /// What the server has announced in its greeting.
+    server_format: WireFormat,
 }
 
 impl From<Malformed> for Failure {
@@ -97,7 +99,9 @@ impl Connection {
         client::greet(&mut wire.output, 3 * heartbeat.as_millis() as u32);
         let id = format!("{CONNECTION_PREFIX}{:016x}", u64::from_le_bytes(cx.env().random()));
         let (commands, frame_bytes_max) = (Commands::new(0, &id), FRAME_OVERHEAD_BYTES);
-        let mut this = Connection { wire, commands, id, version: 0, frame_bytes_max };
+        let server_format = WireFormat::default();
+        let mut this =
+            Connection { wire, commands, id, version: 0, frame_bytes_max, server_format };
         let other = || Failure::refused("the server does not speak OpenWire; check the port");
         let greeting = loop {
             match this.frame().map_err(|_| other())? {
@@ -112,6 +116,7 @@ impl Connection {
             }
             _ => return Err(other()),
         };
+        this.server_format = WireFormat::offered(&greeting)?;
         this.commands = Commands::new(this.version, &this.id);
         this.frame_bytes_max += cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX);
         this.wire.keep_alive(&client::KEEP_ALIVE, heartbeat);
