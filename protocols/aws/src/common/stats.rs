@@ -29,6 +29,10 @@ pub(crate) enum Discard {
 }
 
 impl Discard {
+    pub(crate) fn label(self) -> &'static str {
+        DISCARDS[self as usize]
+    }
+
     /// Who asks for discarding such a message. If nobody does, it is parked, unless a policy says
     /// otherwise.
     pub(crate) fn author(self) -> Author {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause};
 use isthmus_model::{
-    CommandError, Delivery, EnqueueOptions, LeaseChange, LeaseEnd, SettingKey, Take,
+    CommandError, Delivery, EnqueueOptions, LeaseChange, LeaseEnd, SettingKey, Table, Take,
 };
 use isthmus_notify::outbound::aws::FunctionArn;
 use isthmus_notify::{
@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::dead_letters::Undelivered;
 use super::mark::Mark;
 use super::mobile::{self, Miss, Pace};
 use super::notification::{Addressing, Notification};
@@ -337,7 +338,7 @@ impl Courier {
         if entries.len() > 1
             && entries.iter().all(|entry| entry.is_from(&self.topic))
             && routing::check_topic(&self.shared, &self.subscription).await.is_ok()
-            && self.enqueue(entries, &self.subscription.endpoint, None).await.is_ok()
+            && self.enqueue(entries, &self.subscription.endpoint, &Table::default()).await.is_ok()
         {
             self.count_delivered(entries.len() as u64);
             return vec![LeaseEnd::Delete; entries.len()];
@@ -400,7 +401,7 @@ impl Courier {
             return None;
         }
         let failure = Failure::Permanent("the subscription has ended".into());
-        Some(self.give_up(entry, &failure, Discard::Unsubscribed).await)
+        Some(self.give_up(entry, &failure.into(), Discard::Unsubscribed).await)
     }
 
     /// Tries a message once, and returns what becomes of it.
@@ -417,9 +418,10 @@ impl Courier {
         };
         let mut rejection = Discard::Rejected;
         let result = if subscription.protocol == Protocol::Sqs {
-            self.enqueue(std::slice::from_ref(entry), &subscription.endpoint, None).await
+            let entries = std::slice::from_ref(entry);
+            self.enqueue(entries, &subscription.endpoint, &Table::default()).await
         } else if subscription.protocol == Protocol::Firehose {
-            Box::pin(self.put_record(&message)).await
+            Box::pin(self.put_record(&message)).await.map_err(Undelivered::from)
         } else if subscription.protocol.is_mobile() {
             let sending =
                 mobile::notify(&self.shared, &self.topic, subscription, &entry.0, &self.pace);
@@ -429,18 +431,18 @@ impl Courier {
                 Err(Miss::Deferred) => return LeaseEnd::NotDelivered,
                 Err(Miss::Failed(failure, reason, _)) => {
                     rejection = reason;
-                    Err(failure)
+                    Err(failure.into())
                 }
             }
         } else if is_serial(&self.shared, subscription) {
             // It takes no place, because it can wait for minutes without a connection.
-            Box::pin(self.send(&message)).await
+            Box::pin(self.send(&message)).await.map_err(Undelivered::from)
         } else if let Ok(_place) = timeout(PLACE_TIMEOUT, places.acquire()).await {
-            self.send(&message).await
+            self.send(&message).await.map_err(Undelivered::from)
         } else {
             return LeaseEnd::NotDelivered;
         };
-        let Err(failure) = result else {
+        let Err(undelivered) = result else {
             self.count_delivered(u64::from(subscription.state.is_active()));
             return LeaseEnd::Delete;
         };
@@ -448,7 +450,8 @@ impl Courier {
         add(&self.topic.counts.failed_attempts, 1);
         self.shared.sns().note_counted(&self.topic);
         subscription.status.lock().failed_attempts += 1;
-        let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
+        let failure = &undelivered.failure;
+        let reason = match (failure, self.retries().delay(entry.0.delivery_count)) {
             (Failure::Permanent(_), _) => rejection,
             (_, None) => Discard::RetriesExhausted,
             _ if subscription.ended_s.is_some() && !subscription.protocol.is_local() => {
@@ -460,7 +463,7 @@ impl Courier {
             }
         };
         if subscription.state.is_active() {
-            return self.give_up(entry, &failure, reason).await;
+            return self.give_up(entry, &undelivered, reason).await;
         }
         self.report(failure.to_string(), "subscribe again to resend the confirmation");
         LeaseEnd::Delete
@@ -483,12 +486,14 @@ impl Courier {
         }
     }
 
-    async fn give_up(&self, entry: &Entry, failure: &Failure, kind: Discard) -> LeaseEnd {
+    async fn give_up(&self, entry: &Entry, undelivered: &Undelivered, kind: Discard) -> LeaseEnd {
+        let failure = &undelivered.failure;
         let Some(arn) = self.subscription.dead_letter_queue() else {
             return self.set_aside(entry, kind, failure.to_string()).await;
         };
-        let stored = self.enqueue(std::slice::from_ref(entry), &arn, Some(failure)).await;
-        let Err(why) = stored else {
+        let stored =
+            self.enqueue(std::slice::from_ref(entry), &arn, &undelivered.headers(kind)).await;
+        let Err(Undelivered { failure: why, .. }) = stored else {
             add(&self.shared.counts.sns_dead_lettered, 1);
             add(&self.topic.counts.dead_lettered, 1);
             self.subscription.status.lock().dead_lettered += 1;

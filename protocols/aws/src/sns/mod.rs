@@ -19,6 +19,7 @@ mod archive;
 mod attributes;
 mod catalog;
 mod changes;
+mod dead_letters;
 mod definitions;
 mod delivery;
 mod dropped;
@@ -61,6 +62,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use self::catalog::Catalog;
+pub(crate) use self::dead_letters::add_error_attributes;
 pub use self::definitions::preview_definitions;
 pub(crate) use self::definitions::{export, import};
 pub use self::filter::compile_filter_policy;

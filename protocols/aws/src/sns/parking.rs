@@ -10,6 +10,7 @@ use isthmus_model::{
     RecordFlags, Table, Time, TtlMs, Value,
 };
 
+use super::dead_letters::ERROR_CODE_HEADER;
 use crate::common::error::Error;
 use crate::common::queue::refusal;
 use crate::common::shared::Shared;
@@ -50,7 +51,7 @@ pub(super) fn without_redrive(run: &Delivery) -> Annotations {
     let mut annotations = run.annotations.as_deref().cloned().unwrap_or_default();
     if redrives(run) > 0 {
         annotations.deaths.retain(|earlier| !is_service_queue(&earlier.queue));
-        annotations.headers.0.retain(|(name, _)| name != ERROR_HEADER);
+        annotations.headers.0.retain(|(name, _)| name != ERROR_HEADER && name != ERROR_CODE_HEADER);
         annotations.redriven_at = None;
     }
     annotations

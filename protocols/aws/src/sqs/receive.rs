@@ -30,7 +30,7 @@ use crate::common::protocol::{Names, Protocol};
 use crate::common::queue::{Naming, Queue};
 use crate::common::stats::add;
 use crate::common::value::Fields;
-use crate::sns::{Notification, Reader, signer_for};
+use crate::sns::{Notification, Reader, add_error_attributes, signer_for};
 
 /// The attribute that clients of the SQS JMS library want beside the name of a queue for answers.
 const REPLY_URL: &str = "JMS_SQSReplyToQueueURL";
@@ -300,6 +300,7 @@ impl<'w> Writer<'w> {
             trim_numbers(&mut message.attributes);
             self.hide_bridge_headers(run, &mut message.attributes);
             let sent = after_redrive(run, id, notification.sent_ms);
+            add_error_attributes(run, &sent.0, &mut message.attributes);
             self.write_notification(answer, run, sequence, sent, &notification, &message);
             return Ok(());
         }
@@ -366,6 +367,7 @@ impl<'w> Writer<'w> {
             // A head without a sender is from a remote queue, whose numbers are final.
             let is_as_sent = head.field(Field::Sender).is_none() || !trim_numbers(&mut all);
             let is_as_sent = !self.hide_bridge_headers(run, &mut all) && is_as_sent;
+            let is_as_sent = !add_error_attributes(run, &id, &mut all) && is_as_sent;
             let md5 = head.field(Field::AttributesMd5).and_then(|md5| md5.try_into().ok());
             self.write_attributes(answer, &all, md5.filter(|_| is_as_sent));
         }

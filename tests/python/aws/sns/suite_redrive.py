@@ -34,6 +34,27 @@ def test_a_redrive_reaches_only_the_subscription_that_failed(broker, sqs, sns, i
     assert other.take() == dead.take() == []
 
 
+@pytest.mark.parametrize("is_raw", [False, True])
+def test_a_dead_letter_has_the_reason_in_attributes_until_it_is_redriven(broker, sqs, topic, is_raw):
+    dead = Queue(sqs)
+    queue = topic.queue(sqs, RedrivePolicy=dead.as_redrive, RawMessageDelivery=is_raw)
+    sqs.delete_queue(QueueUrl=queue.url)
+    topic.publish("a", MessageAttributes={"k": {"DataType": "String", "StringValue": "v"}})
+    look = {"VisibilityTimeout": 0, "WaitTimeSeconds": 20, "MessageAttributeNames": ["All"]}
+    [letter] = sqs.receive_message(QueueUrl=dead.url, **look)["Messages"]
+    got = {name: each["StringValue"] for name, each in letter["MessageAttributes"].items()}
+    own = {"k": "v"} if is_raw else {}
+    assert got == own | {
+        "ErrorCode": "AWS.SimpleQueueService.NonExistentQueue",
+        "ErrorMessage": "The specified queue does not exist.",
+        "RequestID": letter["MessageId"],
+    }
+    Queue(sqs, queue.name)
+    act = f"queues/%2F/{dead.name}/messages/act"
+    eventually(lambda: api(broker, "POST", act, {"do": "return", "all": True})[1]["done"])
+    assert queue.take(1)[0].get("MessageAttributes", {}).keys() == own.keys()
+
+
 def test_a_quiet_group_does_not_wait_for_a_noisy_one(sqs, sns, topic):
     queue = topic.queue(sqs)
     for group in ["noisy"] * 10 + ["quiet"]:

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::internal::ERROR_HEADER;
 use isthmus_model::{
     Annotations, Batch, BatchAnnotations, Death, EnqueueOptions, Identity, NO_TTL, RecordFlags,
-    Table, TtlMs, Value,
+    Table, TtlMs,
 };
 use isthmus_notify::Failure;
 
@@ -15,18 +14,19 @@ use crate::common::head::Field;
 use crate::common::message::{Draft, REMEMBERED_MS, message_ids};
 use crate::common::queue::{Queue, refusal};
 use crate::common::throttle::retry_while_throttled;
+use crate::sns::dead_letters::Undelivered;
 use crate::sns::notification::{Addressing, Notification};
 use crate::sns::subscription::{Protocol, queue_of};
 use crate::sns::{parking, routing, service_client};
 
 impl Courier {
-    /// Stores `entries` in the queue `arn`, in their order. Dead letters get their `failure` in a header.
+    /// Stores `entries` in the queue `arn`, in their order, with additional `headers`.
     pub(super) async fn enqueue(
         &self,
         entries: &[Entry],
         arn: &str,
-        failure: Option<&Failure>,
-    ) -> Result<(), Failure> {
+        headers: &Table,
+    ) -> Result<(), Undelivered> {
         let (shared, subscription) = (&*self.shared, &*self.subscription);
         routing::check_queue(shared, subscription, arn).await?;
         let (account, name) = queue_of(arn).ok_or_else(Error::no_queue)?;
@@ -43,12 +43,9 @@ impl Courier {
         let to = (!subscription.is_raw()).then(|| self.addressing(signer.as_deref(), false));
         if entries.len() > 1 && queue.refuses_when_full() {
             // It could refuse a message and take a smaller one behind it.
-            return Err(Failure::Temporary(format!(
-                "the queue {name} takes one message at a time"
-            )));
+            let why = format!("the queue {name} takes one message at a time");
+            return Err(Failure::Temporary(why).into());
         }
-        let reason = failure.map(|why| (ERROR_HEADER.to_owned(), Value::String(why.to_string())));
-        let headers = Table(reason.into_iter().collect());
         let parts: Vec<_> =
             entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
         for entries in parts {
@@ -56,25 +53,18 @@ impl Courier {
                 entries.iter().map(|entry| Notification::of(&entry.0, 0, shared)).collect();
             if notifications.iter().any(|one| one.body.len() > queue.message_bytes_max) {
                 let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
-                return Err(Failure::Permanent(why));
+                return Err(Failure::Permanent(why).into());
             }
             let are_dead_letters = arn != subscription.endpoint;
             // A copy would keep the expiry time in its head, and JMS clients would discard it.
             let expires =
                 |Entry(run): &Entry| run.batch.records[run.record as usize].ttl_ms != NO_TTL;
             let batch = if are_dead_letters && entries.iter().any(expires) {
-                self.rendered(&notifications, to.as_ref(), name, &headers)?
+                self.rendered(&notifications, to.as_ref(), name, headers)?
             } else {
                 let is_redrivable = are_dead_letters && vhost == subscription.key.vhost;
                 let death = |entry: &Entry| self.death(entry).filter(|_| is_redrivable);
-                self.copies(
-                    entries,
-                    &notifications,
-                    to.as_ref(),
-                    are_dead_letters,
-                    &headers,
-                    death,
-                )?
+                self.copies(entries, &notifications, to.as_ref(), are_dead_letters, headers, death)?
             };
             let each: Vec<_> = (entries.iter().zip(&notifications))
                 .map(|(entry, one)| self.options(entry, one, &queue))
