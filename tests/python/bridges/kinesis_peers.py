@@ -28,8 +28,8 @@ def aggregate(bodies: list[bytes]) -> bytes:
 
 
 class Stream:
-    def __init__(self, url: str, name: str, shards: int = 2) -> None:
-        self.url, self.name, self.client = url, name, aws_client("kinesis", url)
+    def __init__(self, url: str | None, name: str, shards: int = 2, key: Json = KEY) -> None:
+        self.url, self.name, self.key, self.client = url, name, key, aws_client("kinesis", url, key)
         self.create(shards)
 
     def create(self, shards: int) -> None:
@@ -39,10 +39,10 @@ class Stream:
 
     def end(self, end: str, url: str = "") -> Json:
         """The keys that make it the source or the destination of a bridge."""
-        keys = {"protocol": "kinesis", "uri": self.arn, "aws_endpoint": url or self.url} | KEY
+        keys = {"protocol": "kinesis", "uri": self.arn, "aws_endpoint": url or self.url} | self.key
         if end == "src":
             keys["poll_interval_ms"] = 200
-        return {f"{end}_{key}": value for key, value in keys.items()}
+        return {f"{end}_{key}": value for key, value in keys.items() if value}
 
     def put(self, bodies: Iterable[bytes]) -> None:
         """Isthmus and moto keep the order of a request."""

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from moto.server import ThreadedMotoServer
 
+from accounts import AwsAccount
 from sites import Site, aws_client
 
 for variable in [name for name in os.environ if name.startswith("AWS_")]:
@@ -26,14 +27,18 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         assert site.stop() == 0, site.log()
 
 
+def delete_bridges(site: Site) -> None:
+    for bridge in site.api("GET", "bridges"):
+        site.ask("DELETE", f"parameters/shovel/%2F/{bridge['name']}?permanent=true")
+
+
 @pytest.fixture
 def near(shared: Site) -> Iterator[Site]:
     """The broker that runs the bridges; they are deleted after each test."""
     lines = len(shared.output)
     yield shared
     print("".join(shared.output[lines:]))
-    for bridge in shared.api("GET", "bridges"):
-        shared.ask("DELETE", f"parameters/shovel/%2F/{bridge['name']}?permanent=true")
+    delete_bridges(shared)
     assert "panicked" not in shared.log()
 
 
@@ -57,6 +62,19 @@ def moto() -> Iterator[str]:
     server.start()
     yield f"http://127.0.0.1:{server.get_host_and_port()[1]}"
     server.stop()
+
+
+@pytest.fixture
+def cloud_account(request: pytest.FixtureRequest, near: Site) -> Iterator[AwsAccount]:
+    """moto, or with --aws-account the account that a developer has supplied."""
+    if request.config.option.aws_account:
+        account = AwsAccount.from_variables(os.environ)
+    else:
+        account = AwsAccount(request.getfixturevalue("moto"))
+    with account:
+        yield account
+        # A running bridge could store another object in a bucket that was just emptied.
+        delete_bridges(near)
 
 
 @pytest.fixture

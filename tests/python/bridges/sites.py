@@ -28,12 +28,12 @@ PORTS = Ports()
 Json = dict[str, Any]
 
 
-def until(look: Callable[[], Any], is_done: Callable[[Any], Any] = bool) -> Any:
+def until(look: Callable[[], Any], is_done: Callable[[Any], Any] = bool, pause_s: float = 0.05) -> Any:
     """What `look` returns once `is_done` accepts it."""
     deadline = time.monotonic() + PATIENCE_S
     while not is_done(seen := look()):
         assert time.monotonic() < deadline, seen
-        time.sleep(0.05)
+        time.sleep(pause_s)
     return seen
 
 
@@ -46,10 +46,9 @@ def spelt(keys: Json) -> Json:
     return {key.replace("_", "-"): value for key, value in keys.items()}
 
 
-def aws_client(service: str, url: str) -> Any:
-    return boto3.client(
-        service, REGION, endpoint_url=url, aws_access_key_id="test", aws_secret_access_key="test"
-    )
+def aws_client(service: str, url: str | None, key: Json = KEY) -> Any:
+    login = {name: value for name, value in key.items() if name != "aws_region"}
+    return boto3.client(service, key["aws_region"], endpoint_url=url, **login)
 
 
 def receive(sqs: Any, url: str, count: int) -> list[Json]:

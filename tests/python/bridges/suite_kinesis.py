@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from accounts import AwsAccount
 from broker import binary
 from kinesis_peers import (
     KEYS,
@@ -209,8 +210,8 @@ def test_kills_lose_and_reorder_nothing(far: Site, name: str, tmp_path: Path) ->
         assert_in_order(site.bodies("in", count), count)
 
 
-def test_through_moto_and_back(near: Site, moto: str, name: str) -> None:
-    stream = Stream(moto, name)
+def test_through_an_account_and_back(near: Site, cloud_account: AwsAccount, name: str) -> None:
+    stream = cloud_account.stream()
     near.fill(name, numbers(21), groups=KEYS)
     near.bridge("out", src_queue=name, **BY_HEADER, **stream.end("dest"))
     near.bridge("in", dest_queue=f"{name}.back", **stream.end("src"))

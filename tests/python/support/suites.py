@@ -57,6 +57,10 @@ def can_run_here(suite: str) -> bool:
     return suite in WITHOUT_NAMESPACE or namespace.is_entered()
 
 
+def uses_account(item: pytest.Item) -> bool:
+    return item.config.option.aws_account and "cloud_account" in item.fixturenames
+
+
 def can_be(value: bool, expression: ast.expr, suite: str) -> bool:
     """Whether a marker expression can have this value for a test of the suite."""
     match expression:
@@ -81,7 +85,18 @@ def selected_suites(markers: str) -> set[str]:
     return {suite for suite in candidates if can_be(True, expression, suite)}
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--aws-account",
+        action="store_true",
+        help="run only the tests that can use the AWS account in ISTHMUS_TEST_AWS_*, and use it",
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if config.option.aws_account:
+        # Long tracebacks show arguments, and with them the secret key.
+        config.option.tbstyle, config.option.showlocals = "short", False
     for suite, description in SUITES.items():
         config.addinivalue_line("markers", f"{suite}: (suite) {description}")
 
@@ -101,10 +116,17 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     item.add_marker(suite_of(item.path))
 
 
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """A run with an AWS account has no namespace, so it leaves out every other test."""
+    if config.option.aws_account:
+        config.hook.pytest_deselected(items=[it for it in items if not uses_account(it)])
+        items[:] = filter(uses_account, items)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     suite = suite_of(item.path)
     if any(marker.name in SUITES.keys() - {suite} for marker in item.iter_markers()):
         pytest.fail("a file has one suite: set its marker in `pytestmark`", pytrace=False)
-    if not can_run_here(suite):
+    if not (can_run_here(suite) or uses_account(item)):
         pytest.fail(f"the {suite} suite needs a network namespace: use tools/pytest", pytrace=False)
