@@ -20,6 +20,7 @@ mod names;
 mod needs;
 mod order_keys;
 mod queue_types;
+pub mod rabbitmq_version;
 mod retry;
 mod stream_keys;
 mod topic_moves;
@@ -51,12 +52,13 @@ pub use isthmus_pattern::{NameSet, Names, escape};
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
-/// How long RabbitMQ 4.3 waits for the node of a consumer. Here, the end of its connection decides.
+/// How long the deliveries of a consumer are held when its node no longer responds.
 pub(crate) const DISCONNECTED_TIMEOUT: &str = "consumer-disconnected-timeout";
+const DISCONNECTED_TIMEOUT_ARGUMENT: &str = "x-consumer-disconnected-timeout";
 
 /// The queue arguments that RabbitMQ has had since 4.3.
 const ARGUMENTS_OF_4_3: [&str; 4] = [
-    "x-consumer-disconnected-timeout",
+    DISCONNECTED_TIMEOUT_ARGUMENT,
     "x-delayed-retry-max",
     "x-delayed-retry-min",
     "x-delayed-retry-type",
@@ -64,8 +66,7 @@ const ARGUMENTS_OF_4_3: [&str; 4] = [
 
 /// Keys that say how RabbitMQ replicates and lays out queues. They are accepted without effect,
 /// so that definitions can be imported.
-const WITHOUT_EFFECT: [&str; 15] = [
-    DISCONNECTED_TIMEOUT,
+const WITHOUT_EFFECT: [&str; 14] = [
     "ha-params",
     "ha-promote-on-failure",
     "ha-promote-on-shutdown",
@@ -280,6 +281,8 @@ pub struct Definition {
     pub alternate_exchange: Option<Arc<str>>,
     /// `consumer-timeout`, in milliseconds.
     pub consumer_timeout_ms: Option<u64>,
+    /// `consumer-disconnected-timeout`, in milliseconds.
+    pub(crate) disconnected_timeout_ms: Option<u64>,
     /// `delayed-retry-type`.
     pub retry_type: Option<RetryType>,
     /// `delayed-retry-min`, in milliseconds.
@@ -484,6 +487,9 @@ impl Policy {
                 "consumer-timeout" => {
                     d.consumer_timeout_ms = Some(number(key, value, 1, MS_MAX)?);
                 }
+                DISCONNECTED_TIMEOUT => {
+                    d.disconnected_timeout_ms = Some(number(key, value, 0, MS_MAX)?);
+                }
                 "delayed-retry-type" => d.retry_type = Some(retry_type(key, value)?),
                 "delayed-retry-min" => d.retry_min_ms = Some(number(key, value, 1, MS_MAX)?),
                 "delayed-retry-max" => d.retry_max_ms = Some(number(key, value, 1, MS_MAX)?),
@@ -649,6 +655,14 @@ fn transient_messages(key: &str, value: &Value) -> Result<TransientMessages, Pol
 
 /// The argument of queues and consumers that says how long messages may be held.
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+
+/// Refuses the timeouts among a new queue's arguments that could have no effect, as RabbitMQ does.
+pub(crate) fn check_timeouts(arguments: &Table) -> Result<(), PolicyError> {
+    for name in [CONSUMER_TIMEOUT, DISCONNECTED_TIMEOUT_ARGUMENT] {
+        arguments.get(name).map(|value| number(name, value, 0, u64::MAX)).transpose()?;
+    }
+    Ok(())
+}
 
 /// The milliseconds that an argument says, if it is a number above 0.
 pub(crate) fn milliseconds(arguments: &Table, name: &str) -> Option<u64> {

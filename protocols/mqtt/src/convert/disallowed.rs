@@ -31,6 +31,20 @@ pub(crate) fn suits_every_client(routing_key: &str) -> bool {
             && !is_too_deep(routing_key)
 }
 
+/// Whether every client accepts the properties of a PUBLISH as they are.
+#[inline]
+pub(crate) fn properties_suit_every_client(properties: Properties<'_>) -> bool {
+    let suits = |text: &str| {
+        text.bytes().fold(true, |all, byte| all & (b' '..=b'~').contains(&byte))
+            || !text.contains(is_disallowed)
+    };
+    properties.iter().all(|property| match property {
+        Property::ContentType(text) | Property::ResponseTopic(text) => suits(text),
+        Property::UserProperty(name, text) => suits(name) && suits(text),
+        _ => true,
+    })
+}
+
 /// `text` with a space for each disallowed character.
 fn sanitised(text: &str) -> Cow<'_, str> {
     if text.contains(is_disallowed) { text.replace(is_disallowed, " ").into() } else { text.into() }

@@ -104,12 +104,12 @@ impl MqttSession {
             if key.starts_with('$') {
                 return None;
             }
-            // Each subscriber changes or discards these.
-            if !suits_every_client(key) {
-                return None;
-            }
             let attributes = self.attributes(delivery, record);
             let properties = attributes.properties();
+            // Each subscriber changes or discards these.
+            if !suits_every_client(key) || !self.are_plain(properties) {
+                return None;
+            }
             // What is left of its life depends on how long it has waited where.
             if attributes.qos() < qos || left_ms(record, properties, 0).is_some() {
                 return None;

@@ -62,7 +62,7 @@ impl MqttSession {
         }
         let grants = self.subscriptions.filters.granted(lane, key, Arrival::Routed)?;
         let Grants::One(granted) = grants else { return None };
-        let attributes = self.attributes(delivery, first);
+        let attributes = self.acceptable_attributes(delivery, first);
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
         let lane_qos = if lane.is_acknowledged() { Qos::AtLeastOnce } else { Qos::AtMostOnce };
@@ -104,6 +104,7 @@ impl MqttSession {
                 }
                 false => Some(Properties::NONE),
             };
+            let own = own.filter(|own| self.are_plain(*own));
             let id = if qos == Qos::AtMostOnce { 0 } else { id + len as u16 };
             let write =
                 |own| template.write(&mut self.outbox, id, own, &batch.chunk, record.body, max);

@@ -22,15 +22,13 @@ use crate::ReasonCode;
 use crate::codec::ack::{PUB_ACK_BYTES, pub_acks};
 use crate::codec::publish::{Outgoing, TopicName};
 use crate::codec::{Ack, AckKind, Properties, PropertiesBuf, Qos, Version};
-use crate::convert::disallowed::{sanitised_key, sanitised_properties, suits_every_client};
+use crate::convert::disallowed::{
+    properties_suit_every_client, sanitised_key, sanitised_properties, suits_every_client,
+};
 use crate::convert::properties::of_encoding;
 use crate::convert::stored::Head;
 use crate::convert::topic::is_topic_name;
 use crate::fault::{Fault, Problem};
-
-/// After this many failed deliveries, disallowed characters in properties are replaced. A client that
-/// disconnects because of one would otherwise never get past the message.
-const SANITISE_AFTER: u32 = 3;
 
 /// QoS and properties of a message.
 pub(super) enum Attributes<'d> {
@@ -193,7 +191,30 @@ impl MqttSession {
 
     /// `key` without anything for which this client might close the connection.
     pub(super) fn acceptable<'k>(&self, key: &'k str) -> Cow<'k, str> {
-        if self.subscriptions.accepts_any_topic { key.into() } else { sanitised_key(key).into() }
+        if self.subscriptions.accepts_any_character {
+            key.into()
+        } else {
+            sanitised_key(key).into()
+        }
+    }
+
+    /// Whether every client of this protocol version accepts `properties`. Before 5.0, none are sent.
+    #[inline]
+    pub(super) fn are_plain(&self, properties: Properties<'_>) -> bool {
+        self.peer.version != Version::V5 || properties_suit_every_client(properties)
+    }
+
+    /// A message's attributes without anything for which this client might close the connection.
+    pub(super) fn acceptable_attributes<'d>(
+        &self,
+        delivery: &'d Delivery,
+        record: &Record,
+    ) -> Attributes<'d> {
+        let attributes = self.attributes(delivery, record);
+        if self.subscriptions.accepts_any_character || self.are_plain(attributes.properties()) {
+            return attributes;
+        }
+        Attributes::Converted(attributes.qos(), sanitised_properties(attributes.properties()))
     }
 
     /// Sends the copy at `position` of a message; false if it must wait.
@@ -208,14 +229,7 @@ impl MqttSession {
         let is_held = lane.is_none_or(Lane::is_acknowledged);
         let annotations = delivery.annotations.as_deref();
         let is_recalled = annotations.is_some_and(|a| a.recalled);
-        let mut attributes = self.attributes(delivery, record);
-        // A retained message comes anew with each connection, so its failures are never counted.
-        if is_recalled && !attributes.properties().as_bytes().is_empty()
-            || delivery.delivery_count >= SANITISE_AFTER
-        {
-            let properties = sanitised_properties(attributes.properties());
-            attributes = Attributes::Converted(attributes.qos(), properties);
-        }
+        let attributes = self.acceptable_attributes(delivery, record);
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
         let waited_ms = delivery.waited_ms + here_ms;

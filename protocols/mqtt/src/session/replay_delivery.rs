@@ -90,7 +90,7 @@ impl MqttSession {
         };
         let Some(packet_id) = self.packet_id(None, qos, held.sequence, 0) else { return false };
         let properties = (self.version() == Version::V5).then(|| {
-            let own = self.attributes(delivery, record);
+            let own = self.acceptable_attributes(delivery, record);
             with_position(own.properties(), offset_of(held.sequence), key)
         });
         let outgoing = Outgoing {

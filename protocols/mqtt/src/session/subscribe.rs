@@ -44,7 +44,7 @@ pub(super) struct Subscriptions {
     /// Whether the window that deliveries share has been given its size.
     has_window: bool,
     /// Whether the client has used a disallowed character in a filter, and so needs no protection.
-    pub(super) accepts_any_topic: bool,
+    pub(super) accepts_any_character: bool,
     /// While there are any.
     requests: Option<Box<Requests>>,
 }
@@ -130,7 +130,7 @@ impl Subscriptions {
 
     /// Learns from a filter which characters the client accepts.
     pub(super) fn notice_characters(&mut self, filter: &str) {
-        self.accepts_any_topic |= filter.contains(is_disallowed);
+        self.accepts_any_character |= filter.contains(is_disallowed);
     }
 
     /// Gives back what requests took that are answered.

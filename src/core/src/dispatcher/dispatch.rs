@@ -123,7 +123,7 @@ impl Dispatcher {
             return;
         }
         let has_last_values = queue.ready.last_values_mut().is_some();
-        let rare = queue.rare();
+        let (rare, serves_takes_last) = (queue.rare(), queue.serves_consumers_first());
         let scans = rare.is_some_and(|rare| rare.expiry_scan.is_some());
         let limits_pending = rare.is_some_and(|rare| rare.pending_max.is_some());
         let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());
@@ -142,6 +142,9 @@ impl Dispatcher {
         } else {
             self.deliverer().serve_in_order(ledger, id)
         };
+        if serves_takes_last {
+            self.lease_manager().serve_takes(ledger, id);
+        }
         match (served, self.queues.get_mut(id)) {
             (Served::Enough, _) => return self.queues.postpone_queue(id),
             // New messages have been offered to the consumers that were waiting: they may expire now.

@@ -265,6 +265,7 @@ impl Dispatcher {
             },
             Effect::Resume { session } => self.resume(ledger, session),
             Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
+            Effect::FollowRabbitMqVersion => self.topology_editor().follow_rabbitmq_version(ledger),
             Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
             Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
             Effect::Report { change } => {

@@ -30,8 +30,8 @@ use super::names::{durable_queue, may_overlap, subscribed_topic};
 use super::retry::RETRY_MAX_MS;
 use super::topic_moves::TopicMoves;
 use super::{
-    ApplyTo, CONSUMER_TIMEOUT, DedupKeys, Definition, DeliveryKeys, Policy, Retry, RetryType,
-    UNLIMITED, is_quorum, milliseconds,
+    ApplyTo, CONSUMER_TIMEOUT, DISCONNECTED_TIMEOUT_ARGUMENT, DedupKeys, Definition, DeliveryKeys,
+    MS_MAX, Policy, Retry, RetryType, UNLIMITED, is_quorum, milliseconds,
 };
 use crate::Settings;
 use crate::dedup::declares_cache;
@@ -191,6 +191,14 @@ impl Effective {
     pub(crate) fn consumer_timeout_ms(&self, def: &QueueDef) -> Option<u64> {
         let declared = milliseconds(&def.arguments, CONSUMER_TIMEOUT);
         declared.or_else(|| self.definitions().find_map(|d| d.consumer_timeout_ms))
+    }
+
+    /// How long a queue holds the deliveries of a consumer whose node is silent; `None` for not at all.
+    pub(crate) fn disconnected_timeout_ms(&self, def: &QueueDef) -> Option<u64> {
+        let declared = def.arguments.get(DISCONNECTED_TIMEOUT_ARGUMENT).and_then(Value::as_i64);
+        let declared = declared.and_then(|ms| u64::try_from(ms).ok()).map(|ms| ms.min(MS_MAX));
+        let by_policy = self.definition().and_then(|d| d.disconnected_timeout_ms);
+        least([declared, by_policy, None]).filter(|ms| *ms > 0)
     }
 
     /// Whether a queue's dead-letter strategy is `at-least-once`.

@@ -72,8 +72,7 @@ impl Definition {
             return Err(PolicyError::OutOfScope { key: key.clone(), scope });
         }
         (self.order_key, self.delivery_rate) = (order_key(table)?, rate(table)?);
-        let prioritizes = self.delivery.is_prioritized.then_some("prioritized-messages");
-        let other = prioritizes.or(self.upstreams.as_ref().map(|upstreams| upstreams.key()));
+        let other = self.upstreams.as_ref().map(|upstreams| upstreams.key());
         match self.order_key_name().zip(other) {
             Some((key, other)) => Err(PolicyError::Conflict { key, other }),
             None => Ok(()),

@@ -321,15 +321,15 @@ fn the_version_selects_the_rules_for_queues_that_are_declared_later() {
     for (version, policies, rules, report) in [
         (json!("3.13.7"), 2, json!(null), "x-delivery-count"),
         (json!("4.2.5"), 0, json!(null), "x-delivery-count"),
-        (json!("4.3.2"), 0, json!("4.3"), "nack"),
-        (json!("4.10.0"), 0, json!("4.3"), "nack"),
+        (json!("4.3.2"), 0, json!("4.3"), "x-delivery-count"),
+        (json!("4.10.0"), 0, json!("4.3"), "x-delivery-count"),
         (json!(null), 0, json!(null), "the version is unknown"),
     ] {
         let vhosts = json!([{ "name": "/" }, { "name": "shop" }]);
         let definitions = json!({ "rabbit_version": version, "vhosts": vhosts });
         let plan = plan(&[("definitions.json", &definitions.to_string())]);
         assert_eq!(defined(&plan, "parameters").len(), policies, "{version}");
-        assert_eq!(setting(&plan, "amqp.rabbitmq_version"), rules);
+        assert_eq!(json!(plan.definitions)["global_parameters"][0]["value"], rules);
         assert!(item(&plan, "all queues").detail.contains(report), "{version}");
     }
 }

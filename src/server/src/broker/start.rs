@@ -162,7 +162,8 @@ pub(super) fn start(
         relaxes_redeclaration: config.amqp.relaxed_quorum_redeclaration,
         deduplicates_while_queued: config.amqp.deduplicate_while_queued,
         rabbitmq: isthmus_model::RabbitMqRules {
-            follows_4_3: config.amqp.rabbitmq_version == "4.3",
+            // The dispatcher reads it from the global parameter.
+            follows_4_3: false,
             consumer_timeout_ms: Some(config.amqp.consumer_timeout.0.as_millis() as u64)
                 .filter(|ms| *ms > 0),
         },

@@ -27,8 +27,7 @@ pub(crate) fn digests(config: &Config) -> BTreeMap<String, u32> {
     let all = of! {
         amqp: default_vhost event_exchange_vhost relaxed_quorum_redeclaration anonymous_user
             anycast_prefixes multicast_prefixes deduplicate_while_queued accept_unverified_user_id
-            split_at_double_colon default_queue_type
-            rabbitmq_version consumer_timeout;
+            split_at_double_colon default_queue_type consumer_timeout;
         audit_log: retention bytes_max;
         auth: backends remote_guest anonymous_fallback subscription_permissions certificate_user
             any_device_client_id keep_imported_hashes;

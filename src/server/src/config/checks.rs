@@ -29,14 +29,6 @@ pub(super) fn queue_type(kind: &str) -> Result<(), String> {
     }
 }
 
-pub(super) fn rabbitmq_version(version: &str) -> Result<(), String> {
-    match version {
-        "4.2" | "4.3" => Ok(()),
-        _ => Err("must be \"4.2\" (also for earlier releases) or \"4.3\" (also for later ones)"
-            .to_owned()),
-    }
-}
-
 pub(super) fn not_empty(path: &Path) -> Result<(), String> {
     if path.as_os_str().is_empty() { Err("must not be empty".to_owned()) } else { Ok(()) }
 }

@@ -388,9 +388,6 @@ settings! {
         /// Enables the exchange amq.rabbitmq.event in this virtual host. Users who may read it see
         /// the connections, consumers, queues and users of all virtual hosts.
         event_exchange_vhost: String = "", check(|name| checks::empty_or(name, vhost_name));
-        /// "4.2" or "4.3": the RabbitMQ that queues follow where these differ. In 4.3, basic.nack does
-        /// not count towards the delivery limit; see docs/guides/queues.md.
-        rabbitmq_version: String = "4.2", check(|version| checks::rabbitmq_version(version));
         /// The consumer timeout where no argument or policy sets one, like RabbitMQ's consumer_timeout;
         /// "0s" for none. It applies to AMQP 0-9-1 and STOMP, and to AMQP 1.0 in queues that follow 4.3.
         consumer_timeout: TimeSpan = "0s", range("0s"..="3650d");

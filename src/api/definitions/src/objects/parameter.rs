@@ -3,6 +3,7 @@
 use isthmus_api::alerts::AlertTopic;
 use isthmus_api::backup::BackupSchedule;
 use isthmus_api::policies::{GlobalParameter, Parameter};
+use isthmus_broker::policy::rabbitmq_version;
 use isthmus_broker::{Settings, secrets};
 use isthmus_model::block::BlockTarget;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
@@ -52,8 +53,8 @@ pub fn is_federation(component: &str) -> bool {
 /// Checks the value of a global parameter that the broker itself reads.
 ///
 /// # Errors
-/// If the name of the cluster is not a short, printable string, or a block, the backup schedule or
-/// the alert topic is invalid.
+/// If the name of the cluster is not a short, printable string, or a block, the backup schedule,
+/// the alert topic or the RabbitMQ version is invalid.
 pub fn check_global(name: &str, value: &Value) -> Result<(), Error> {
     if let Some(target) = BlockTarget::of(&SettingKey::global(SettingKind::GlobalParameter, name)) {
         return target.check(&table(value.clone())).map_err(Error::Invalid);
@@ -65,6 +66,9 @@ pub fn check_global(name: &str, value: &Value) -> Result<(), Error> {
     }
     if name == AlertTopic::PARAMETER {
         return AlertTopic::deserialize(value).map(drop).map_err(|why| invalid(&why));
+    }
+    if name == rabbitmq_version::NAME && !rabbitmq_version::VALUES.iter().any(|it| value == it) {
+        return Err(invalid(&r#"must be the string "4.2" (also for earlier releases) or "4.3""#));
     }
     let is_valid = |text: &str| {
         let is_printable = !text.trim().is_empty() && !text.contains(char::is_control);

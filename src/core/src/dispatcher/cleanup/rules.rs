@@ -43,6 +43,8 @@ pub(crate) enum DeliveryRule {
     Counted,
     /// As after a change of leader: delivery limits must not punish a message for a node's failure.
     OnlyMarked,
+    /// The same, after the queue's `consumer-disconnected-timeout`: the client may still be working.
+    Held,
 }
 
 /// The rules for one kind of departure.
@@ -78,7 +80,7 @@ impl Departure {
 
     #[rustfmt::skip]
     pub(crate) const fn rules(self) -> Rules {
-        use DeliveryRule::{Counted, OnlyMarked};
+        use DeliveryRule::{Counted, Held, OnlyMarked};
         use WillRule::{AfterGrace, AfterKeepAlive, Due, LeftToSuccessor};
         const Y: bool = true;
         const N: bool = false;
@@ -88,7 +90,7 @@ impl Departure {
             Departure::TakenOver   => (LeftToSuccessor, Counted,    Y),
             Departure::NodeStopped => (AfterGrace,      OnlyMarked, N),
             Departure::Outage      => (AfterGrace,      OnlyMarked, N),
-            Departure::NodeSilent  => (AfterKeepAlive,  OnlyMarked, N),
+            Departure::NodeSilent  => (AfterKeepAlive,  Held,       N),
         };
         Rules { will, deliveries, auto_deletes }
     }

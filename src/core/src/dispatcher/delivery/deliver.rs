@@ -207,7 +207,7 @@ impl Deliverer<'_> {
         }
         redelivered |= run.annotations.as_ref().is_some_and(|added| added.is_possible_duplicate());
         if let Some(queue) = self.queues.get_mut(id).filter(|_| consumer.obeys_pause()) {
-            queue.spend_rate(run.len, now);
+            queue.spend_rate(run.len, now, false);
         }
         if consumer.mode != AttachMode::Browse {
             let len = u64::from(run.len);

@@ -1,4 +1,4 @@
-//! Order by key: only the first message of each key is delivered, the oldest of them first.
+//! Order by key: only the first message of each key is delivered, by priority and then by age.
 //!
 //! Keys are read only as far as receivers need them, so the index stays small while no key is blocked.
 //! Neighbours with different keys are still delivered as one run.
@@ -37,7 +37,9 @@ impl Deliverer<'_> {
         let is_later = loop {
             let groups = self.queues.get_mut(id).and_then(|queue| queue.ready.groups_mut());
             let Some(groups) = groups.filter(|_| left > 0 && room > 0) else { break false };
-            let Some((first, len)) = groups.oldest_available(selective) else {
+            let next = groups.next_available(selective);
+            let next = next.filter(|(priority, ..)| !groups.may_hide_higher(*priority));
+            let Some((priority, first, len)) = next else {
                 match self.look_further(ledger, id) {
                     Looked::More => continue,
                     looked => break looked == Looked::Later,
@@ -56,7 +58,7 @@ impl Deliverer<'_> {
                 Taking::Unwanted => {
                     let groups = self.queues.get_mut(id).and_then(|queue| queue.ready.groups_mut());
                     let Some((groups, key)) = groups.zip(selective) else { break false };
-                    groups.skip(key, first);
+                    groups.skip(key, priority, first);
                 }
                 Taking::Expired => {}
                 Taking::Later => {

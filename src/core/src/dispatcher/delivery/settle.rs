@@ -1,6 +1,7 @@
 //! Settling deliveries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_model::jms::Failure;
 use isthmus_model::{
@@ -366,16 +367,26 @@ impl Deliverer<'_> {
 
     /// Whether a session ends in a way that says nothing about its messages.
     fn is_interrupted(&self, session: SessionId) -> bool {
-        self.sessions
-            .get(session)
-            .is_some_and(|it| it.rules().deliveries == DeliveryRule::OnlyMarked)
+        self.sessions.get(session).is_some_and(|it| it.rules().deliveries != DeliveryRule::Counted)
     }
 
     /// Requeues deliveries that a node's stop or failure has cut off. As after a leader change, they are
     /// marked but not counted, because clients apply their own limits to the count.
-    fn requeue_interrupted(&mut self, ledger: &Ledger, id: QueueId, checkout: &Checkout) {
+    pub(super) fn requeue_interrupted(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        checkout: &Checkout,
+    ) {
         self.turn.budget.add_steps(1);
         let Some(queue) = self.queues.get_mut(id) else { return };
+        if let Some(ms) = queue.rare().and_then(|rare| rare.disconnected_timeout_ms)
+            && let Some(session) = self.sessions.get(checkout.holder.session)
+            && session.rules().deliveries == DeliveryRule::Held
+        {
+            let deadline = self.turn.clock.monotonic + Duration::from_millis(ms);
+            return self.consumer_manager().check_out(id, checkout.disconnected_until(deadline));
+        }
         let checkouts = queue.checkouts_mut();
         checkouts.interrupted_below = checkouts.interrupted_below.max(checkout.end());
         queue.requeue(ledger, checkout.first, checkout.len.into());

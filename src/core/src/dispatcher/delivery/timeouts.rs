@@ -26,7 +26,10 @@ impl Deliverer<'_> {
             self.queues.wake_at(next, id);
         }
         for checkout in &due {
-            if follows_4_3 && checkout.holder.timeout != Timeout::Never {
+            if checkout.is_disconnected() {
+                self.queues.note_settled(self.turn, id);
+                self.requeue_interrupted(ledger, id, checkout);
+            } else if follows_4_3 && checkout.holder.timeout != Timeout::Never {
                 self.return_timed_out(ledger, id, checkout);
             } else {
                 self.consumer_manager().refund_credit(id, checkout);

@@ -17,7 +17,9 @@ impl LeaseManager<'_> {
         self.end_leases(ledger, id);
         self.end_timed_out(ledger, id);
         self.queues.forget_answers(self.turn, ledger, id);
-        self.serve_takes(ledger, id);
+        if !self.queues.get(id).is_some_and(|queue| queue.serves_consumers_first()) {
+            self.serve_takes(ledger, id);
+        }
     }
 
     /// Ends the leases whose time is over, as many as one turn may.

@@ -2,7 +2,8 @@
 //!
 //! The receiver is not a consumer: it has no credit, and its messages are not tied to a connection.
 //! A lease hides them in their queue instead. If no message is available, the request waits without
-//! polling. Waiting requests are served in arrival order, and before consumers.
+//! polling. Waiting requests are served in arrival order, and before consumers, except that both
+//! take turns under a delivery rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -176,7 +177,7 @@ impl LeaseManager<'_> {
     }
 
     /// Serves the waiting receive requests of a queue.
-    pub(super) fn serve_takes(&mut self, ledger: &Ledger, id: QueueId) {
+    pub(crate) fn serve_takes(&mut self, ledger: &Ledger, id: QueueId) {
         loop {
             let takers = self.queues.get(id).and_then(|queue| queue.leased());
             let Some(number) = takers.and_then(|leased| leased.takers.first().copied()) else {
@@ -199,7 +200,7 @@ impl LeaseManager<'_> {
                     self.end_take(id, number);
                     if let Some(queue) = self.queues.get_mut(id) {
                         let count = found.iter().map(|one| one.run.len).sum();
-                        queue.spend_rate(count, self.turn.clock.monotonic);
+                        queue.spend_rate(count, self.turn.clock.monotonic, true);
                     }
                     let epoch = self.turn.begin_even_epoch();
                     self.answer_take(ledger, &waiting, found, epoch);

@@ -8,6 +8,9 @@ use isthmus_model::{LeaseEpoch, Sequence, SessionId, Time, WindowId};
 /// Runs at which they are indexed by session: fewer are looked through as fast.
 const INDEXED_FROM: usize = 256;
 
+/// Stands for the session of a consumer whose node is silent, once that session has ended.
+const DISCONNECTED: SessionId = SessionId(u64::MAX);
+
 /// Consecutive messages that were delivered together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checkout {
@@ -67,6 +70,17 @@ impl Checkout {
         self.first + u64::from(self.len)
     }
 
+    /// The same deliveries, held until `deadline` for a consumer whose node is silent.
+    pub(crate) fn disconnected_until(self, deadline: Time) -> Checkout {
+        let holder =
+            Holder { session: DISCONNECTED, window: None, timeout: Timeout::Never, ..self.holder };
+        Checkout { deadline, holder, ..self }
+    }
+
+    pub(crate) fn is_disconnected(&self) -> bool {
+        self.holder.session == DISCONNECTED
+    }
+
     /// Its deadline if its queue has this consumer timeout.
     pub(crate) fn deadline_with(&self, timeout_ms: Option<u64>) -> Time {
         let timeout @ Timeout::OfQueue { .. } = self.holder.timeout else { return self.deadline };
@@ -96,6 +110,14 @@ impl Checkouts {
     /// How many messages are checked out.
     pub(crate) fn len(&self) -> u64 {
         self.len
+    }
+
+    /// Whether any is held for a consumer whose node is silent.
+    pub(crate) fn has_disconnected(&self) -> bool {
+        match &self.by_session {
+            Some(all) => all.last().is_some_and(|(session, _)| *session == DISCONNECTED),
+            None => self.runs.values().any(Checkout::is_disconnected),
+        }
     }
 
     /// Notes a checkout of sequences that are not checked out.

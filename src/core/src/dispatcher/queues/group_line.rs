@@ -7,14 +7,14 @@
 //! messages of one group. After a group is served, it rejoins at the back once it is available again.
 //!
 //! In a queue that is ordered by key, only the first message of each group is available, and the oldest
-//! of these goes first.
+//! of those with the highest priority goes first.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use isthmus_model::{IdMap, Sequence};
 
-use super::cursors::Unseen;
+use super::heads::Heads;
 use super::members::Members;
 use super::ranges::Ranges;
 use crate::groups::OrderKey;
@@ -66,26 +66,6 @@ struct Group {
     messages: VecDeque<Sequence>,
     /// Its place in the line, if it stands there.
     place: Option<u64>,
-}
-
-#[derive(Debug, Default)]
-struct Heads {
-    sequences: Ranges,
-    len: u64,
-    /// What each selective consumer has not examined yet, by its key.
-    cursors: BTreeMap<usize, Unseen>,
-}
-
-impl Heads {
-    fn add(&mut self, sequence: Sequence) {
-        self.sequences.add(sequence, 1);
-        self.len += 1;
-        self.cursors.values_mut().for_each(|cursor| cursor.returned(sequence, 1));
-    }
-
-    fn cut(&mut self, first: Sequence, len: u64) {
-        self.len -= self.sequences.cut(first, len);
-    }
 }
 
 /// Whether the messages of a group do not wait for each other.
@@ -190,7 +170,10 @@ impl GroupLine {
     }
 
     /// Messages are ready, for the first time or again.
-    pub(super) fn came(&mut self, first: Sequence, len: u64) {
+    pub(super) fn came(&mut self, priority: u8, first: Sequence, len: u64) {
+        if self.key().is_some() {
+            self.heads.note_ready(priority, first, len);
+        }
         for sequence in first..(first + len).min(self.looked_upto) {
             let mut known = None;
             self.members.mark(sequence, 1, true, |_, number| known = Some(number));
@@ -264,36 +247,40 @@ impl GroupLine {
 
     /// Whether no message is available.
     pub(crate) fn is_empty(&self) -> bool {
-        self.line.is_empty() && self.heads.len == 0
+        self.line.is_empty() && self.heads.len() == 0
     }
 
     /// How many messages are available in a queue that is ordered by key.
     pub(crate) fn available_by_key(&self) -> u64 {
-        self.heads.len
+        self.heads.len()
     }
 
     /// How many ready messages are known to wait for an earlier one with their key.
     pub(crate) fn blocked_by_key(&self) -> u64 {
-        self.key().map_or(0, |_| self.members.ready() - self.heads.len)
+        self.key().map_or(0, |_| self.members.ready() - self.heads.len())
     }
 
-    /// The oldest available messages of a queue that is ordered by key, as far as they are
-    /// consecutive. For a `selective` consumer, without those that it has skipped.
-    pub(crate) fn oldest_available(&mut self, selective: Option<usize>) -> Option<(Sequence, u64)> {
-        let Heads { sequences, cursors, .. } = &mut self.heads;
-        match selective {
-            Some(consumer) => cursors.entry(consumer).or_default().next_returned(sequences),
-            None => sequences.first(),
-        }
+    /// See [`Heads::next`].
+    pub(crate) fn next_available(
+        &mut self,
+        selective: Option<usize>,
+    ) -> Option<(u8, Sequence, u64)> {
+        self.heads.next(selective)
     }
 
-    /// A selective consumer does not want the oldest message that is available to it.
-    pub(crate) fn skip(&mut self, consumer: usize, sequence: Sequence) {
-        self.heads.cursors.entry(consumer).or_default().saw_returned(sequence, 1);
+    /// Whether a message whose key is not read yet may have more than this priority.
+    pub(crate) fn may_hide_higher(&self, priority: u8) -> bool {
+        let unread_from = self.late().map_or(self.looked_upto, |(first, _)| first);
+        self.has_room() && self.heads.has_higher_from(priority, unread_from)
+    }
+
+    /// See [`Heads::skip`].
+    pub(crate) fn skip(&mut self, consumer: usize, priority: u8, sequence: Sequence) {
+        self.heads.skip(consumer, priority, sequence);
     }
 
     pub(super) fn forget_consumer(&mut self, consumer: usize) {
-        self.heads.cursors.remove(&consumer);
+        self.heads.forget_consumer(consumer);
     }
 
     /// The first group in the line from `place` on: its place, and its number.
@@ -365,7 +352,7 @@ mod tests {
         line.left(1, 1);
         line.left(3, 1);
         assert_eq!(order(&line), [(8, vec![2, 5])]);
-        line.came(1, 1);
+        line.came(0, 1, 1);
         assert_eq!(order(&line), [(8, vec![2, 5]), (7, vec![1])], "3 is still away");
         line.gone(3, 1);
         assert_eq!(order(&line)[1], (7, vec![1, 4]));
@@ -404,7 +391,7 @@ mod tests {
                         *state = Some(false);
                     }
                     (2, Some(false)) => {
-                        line.came(sequence, 1);
+                        line.came(0, sequence, 1);
                         *state = Some(true);
                     }
                     (3, Some(_)) => {

@@ -17,6 +17,7 @@ mod exit;
 mod fair;
 mod federated;
 mod group_line;
+mod heads;
 mod hidden;
 mod identities;
 mod idle;

@@ -6,7 +6,8 @@ use isthmus_model::internal::Internal;
 use isthmus_model::{Encodings, QueueDef, Sequence};
 
 use super::Queue;
-use crate::policy::is_quorum;
+use crate::dispatcher::turn::Turn;
+use crate::policy::{follows_4_3, is_quorum};
 use crate::{Ledger, Part};
 
 /// The highest priority of JMS.
@@ -80,7 +81,7 @@ impl Queue {
     /// `prioritized-messages` gives priorities to a queue that was declared without them.
     fn wanted_priorities(&self) -> Option<Priorities> {
         if self.def.options.priority_max.is_some() || is_quorum(&self.def) {
-            return self.priorities;
+            return Priorities::of(&self.def, self.follows_4_3());
         }
         let max = NonZeroU8::new(JMS_MAX)?;
         // MQTT's packet identifiers, retransmissions and evictions rely on the order of arrival.
@@ -92,12 +93,25 @@ impl Queue {
     /// Its policies have changed. A backlog is reordered before the next delivery.
     pub(super) fn follow_priority_policy(&mut self) {
         let wanted = self.wanted_priorities();
-        // Strict groups ignore priorities.
-        if self.ready.is_empty() || self.ready.groups().is_some() {
+        // FIFO queues have no priorities.
+        if self.ready.is_empty() || self.ready.is_fifo() {
             self.priorities = wanted;
         } else if wanted != self.priorities {
             self.rare_mut().must_reorder = true;
         }
+    }
+
+    /// Changes between the rules of RabbitMQ 4.2 and 4.3, if it must. Returns whether it has.
+    pub(crate) fn follow_rabbitmq(&mut self, turn: &Turn, ledger: &Ledger) -> bool {
+        let is_4_3 = follows_4_3(&self.def, turn.options.rabbitmq);
+        if is_4_3 == self.follows_4_3() {
+            return false;
+        }
+        let retry = self.policies().retry(&self.def, is_4_3);
+        let rare = self.rare_mut();
+        (rare.rabbitmq_4_3, rare.retry) = (is_4_3.then_some(turn.options.encodings), retry);
+        self.reorder(ledger);
+        true
     }
 
     /// Sorts the ready messages again. Like a new leader's recovery, it reads no page.
@@ -105,18 +119,24 @@ impl Queue {
     pub(crate) fn reorder(&mut self, ledger: &Ledger) {
         self.rare_mut().must_reorder = false;
         self.priorities = self.wanted_priorities();
-        if self.ready.groups().is_some() {
+        if self.ready.is_fifo() {
             return;
         }
         let mut ranges = Vec::new();
         while let Some(range) = self.ready.peek() {
+            // A queue that is ordered by key keeps new and requeued messages together.
+            let (is_requeued, alike) = match self.ready.groups() {
+                Some(groups) => groups.delivered_from(range.first),
+                None => (range.returned(), range.len),
+            };
+            let range = range.part(0, range.len.min(alike));
             self.ready.take(range.priority, range.len);
-            ranges.push(range);
+            ranges.push((range, is_requeued));
         }
         self.ready_bytes = 0;
-        ranges.sort_unstable_by_key(|range| range.first);
-        for range in ranges {
-            if range.returned() {
+        ranges.sort_unstable_by_key(|(range, _)| range.first);
+        for (range, is_requeued) in ranges {
+            if is_requeued {
                 self.requeue(ledger, range.first, range.len);
             } else {
                 self.show(ledger, range.first, range.len);

@@ -217,6 +217,8 @@ pub(crate) struct RareState {
     pub(crate) owners: Option<Box<Owners>>,
     /// If its consumers may hold messages for so many milliseconds only.
     pub(crate) consumer_timeout_ms: Option<u64>,
+    /// If it holds the deliveries of a silent node's consumers for so many milliseconds.
+    pub(crate) disconnected_timeout_ms: Option<u64>,
     /// If it [follows RabbitMQ 4.3](follows_4_3): how it reads which messages have a priority.
     pub(super) rabbitmq_4_3: Option<Encodings>,
     /// If messages that come back are tried again later.
@@ -447,9 +449,11 @@ impl Queue {
         // As in RabbitMQ: with `drop-head`, held dead letters would defeat the length limit.
         let at_least_once =
             options.overflow != Overflow::DropHead && policies.is_at_least_once(&self.def);
-        if retry.is_some() || consumer_timeout_ms.is_some() || at_least_once || self.rare.is_some()
-        {
+        let disconnected_timeout_ms = policies.disconnected_timeout_ms(&self.def);
+        let has_timeout = consumer_timeout_ms.or(disconnected_timeout_ms).is_some();
+        if retry.is_some() || has_timeout || at_least_once || self.rare.is_some() {
             let rare = self.rare_mut();
+            rare.disconnected_timeout_ms = disconnected_timeout_ms;
             rare.at_least_once = at_least_once;
             (rare.retry, rare.consumer_timeout_ms) = (retry, consumer_timeout_ms);
         }

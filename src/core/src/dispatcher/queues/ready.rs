@@ -67,8 +67,8 @@ impl Range {
 /// Each is told of requeued messages.
 ///
 /// In a queue with **strict groups**, which is a FIFO queue or one that is ordered by key, the line of
-/// groups says who gets what. It looks at no priorities, and has all messages among the `returned`
-/// ones, from which any can be taken.
+/// groups says who gets what. It keeps their priorities itself, so all messages are among the
+/// `returned` ones of the lowest level, from which any can be taken.
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
     lowest: Level,
@@ -131,7 +131,7 @@ impl Ready {
             values.came(first, len, are_new);
         }
         if self.groups().is_some() {
-            return self.insert(0, first, len);
+            return self.insert(priority, first, len);
         }
         self.len += len;
         self.has_news = true;
@@ -156,7 +156,7 @@ impl Ready {
     /// Adds messages at the position of their sequence.
     fn insert(&mut self, mut priority: u8, first: Sequence, len: u64) {
         if let Some(groups) = self.groups_mut() {
-            groups.came(first, len);
+            groups.came(priority, first, len);
             priority = 0;
         }
         self.len += len;

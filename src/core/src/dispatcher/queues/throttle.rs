@@ -13,6 +13,8 @@ pub(super) struct Throttle {
     bucket: TokenBucket,
     /// When its timer is set, in monotonic time.
     wakes_at: Time,
+    /// Whether a receive request has used the rate last, and not a consumer.
+    was_request: bool,
 }
 
 fn elapsed(now: Time) -> Duration {
@@ -29,7 +31,7 @@ impl Queue {
         *throttle = rate.map(|rate| {
             let mut bucket = before.map_or_else(|| TokenBucket::new(rate), |it| it.bucket);
             bucket.set_rate(rate);
-            Box::new(Throttle { bucket, wakes_at: Time(0) })
+            Box::new(Throttle { bucket, wakes_at: Time(0), was_request: false })
         });
     }
 
@@ -41,12 +43,20 @@ impl Queue {
 
     /// Counts deliveries against its rate, if it has one.
     #[inline]
-    pub(crate) fn spend_rate(&mut self, count: u32, now: Time) {
+    pub(crate) fn spend_rate(&mut self, count: u32, now: Time, is_request: bool) {
         if self.rare().is_some_and(|rare| rare.throttle.is_some())
             && let Some(throttle) = &mut self.rare_mut().throttle
         {
             throttle.bucket.take(count, elapsed(now));
+            throttle.was_request = is_request;
         }
+    }
+
+    /// Whether consumers are served before receive requests now. Under a rate they alternate, because
+    /// those who come first can use all of it.
+    #[inline]
+    pub(crate) fn serves_consumers_first(&self) -> bool {
+        self.rare().and_then(|rare| rare.throttle.as_ref()).is_some_and(|it| it.was_request)
     }
 }
 

@@ -173,6 +173,54 @@ fn earlier_deliveries_block_their_keys_and_priorities_return_with_the_policy_s_e
 }
 
 #[test]
+fn priorities_choose_among_the_first_messages_of_the_keys() {
+    let prioritized = ("prioritized-messages", Value::Bool(true));
+    for (def, keys) in
+        [(quorum_queue("q"), vec![by_key()]), (queue("q"), vec![by_key(), prioritized])]
+    {
+        // More than are read ahead.
+        let mut rig = with_keys(def, &("a".to_owned() + &"-".repeat(400)));
+        let urgent = |body: &str, priority| {
+            durable("q", body).head(format!("key={}", &body[..1])).priority(priority)
+        };
+        rig.publish("admin", [urgent("a9", 9), urgent("b6", 6), urgent("b8", 8)]);
+        set(&mut rig, &keys);
+        rig.publish("admin", [urgent("c7", 7)]);
+        rig.run();
+        for fails_over in [false, true] {
+            if fails_over {
+                rig.crash();
+                connect(&mut rig);
+            }
+            let got = attach(&mut rig, "anna", prefetching(1, "q", 4));
+            assert_eq!(bodies(&got), ["c7", "b6", "a1", "-2"]);
+            if fails_over {
+                assert_eq!(
+                    bodies(&settle(&mut rig, Outcome::Accept, &got)),
+                    ["a9", "b8", "-3", "-4"]
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn waiting_receive_requests_and_consumers_share_a_rate() {
+    let mut rig = with_keys(queue("q"), &"-".repeat(30));
+    set(&mut rig, &rate(10, 1));
+    for _ in 0..20 {
+        rig.take("admin", Take { wait_ms: 20_000, ..ten("q") });
+    }
+    let mut consumed = attach(&mut rig, "anna", consuming(1, "q")).len();
+    for _ in 0..9 {
+        rig.advance_ms(100);
+        rig.run();
+        consumed += rig.got("anna").len();
+    }
+    assert_eq!((consumed, rig.taken("admin").len()), (5, 5));
+}
+
+#[test]
 fn consumers_share_the_keys() {
     let mut rig = ordered(&"abcd".repeat(500));
     rig.attach("anna", consuming(1, "q"));
@@ -261,7 +309,6 @@ fn settings_that_cannot_work_are_refused() {
     for (apply_to, definition, expected) in [
         ("all", vec![("order-by-header", text(""))], "must be the name of a header"),
         ("all", vec![by_key(), yes("order-by-routing-key")], "cannot be combined"),
-        ("all", vec![by_key(), yes("prioritized-messages")], "cannot be combined"),
         ("all", vec![by_key(), ("federation-upstream", text("up"))], "cannot be combined"),
         ("all", vec![("delivery-rate", Value::Int(0))], "from 0.001 to 1000000"),
         ("all", vec![("delivery-burst", Value::Int(1))], "needs 'delivery-rate'"),

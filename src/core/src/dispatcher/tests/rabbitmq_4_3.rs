@@ -1,5 +1,6 @@
 //! Queues that follow RabbitMQ 4.3. The expected values come from its `rabbit_fifo.erl`.
 
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{
     ACQUIRED_COUNT, Command, Outcome, QueueDef, RabbitMqRules, SettingKind, Value,
 };
@@ -215,4 +216,61 @@ fn the_brokers_own_clients_have_no_default_timeout() {
     rig.advance_ms(1000);
     rig.run();
     assert_eq!(rig.counts("q"), (0, 1));
+}
+
+#[test]
+fn the_version_applies_to_a_queue_that_is_in_use() {
+    let (mut rig, got) = delivered(RabbitMqRules::default(), limited(0));
+    rig.publish("anna", [durable("q", "1").priority(1), durable("q", "3").priority(3)]);
+    rig.set_rabbitmq_version("anna", "4.3");
+    rig.detach("anna", 1);
+    rig.settle("anna", Outcome::Nack, &got);
+    rig.run();
+    assert_eq!(rig.drain("q"), ["job", "3", "1"]);
+}
+
+#[test]
+fn the_deliveries_of_a_silent_node_wait_for_the_disconnected_timeout() {
+    // The lower of argument and policy applies.
+    for (reason, is_single, by_policy, waits_ms) in [
+        (Disconnect::NodeSilent, false, 900, 500),
+        (Disconnect::NodeSilent, true, 300, 300),
+        (Disconnect::NodeSilent, false, 0, 0),
+        (Disconnect::Interrupted, false, 900, 0),
+    ] {
+        let mut def = limited(0);
+        def.options.single_active_consumer = is_single;
+        def.arguments.0.push(("x-consumer-disconnected-timeout".into(), Value::Int(500)));
+        let (mut rig, _) = delivered(RabbitMqRules::default(), def);
+        let keys = Value::Map(table(&[("consumer-disconnected-timeout", Value::Int(by_policy))]));
+        let policy = table(&[("pattern", Value::String("q".into())), ("definition", keys)]);
+        rig.set("anna", SettingKind::Policy, "p", Some(policy));
+        rig.publish("anna", [durable("q", "next")]);
+        rig.run();
+        rig.report_disconnect("anna", reason);
+        rig.close("anna");
+        rig.open("ben");
+        rig.attach("ben", consuming(1, "q"));
+        let mut arrivals = Vec::new();
+        for ms in (0..1000).step_by(100) {
+            rig.run();
+            arrivals.extend(bodies(&rig.got("ben")).into_iter().map(|body| (ms, body)));
+            rig.advance_ms(100);
+        }
+        let (job, next) = ((waits_ms, "job".to_owned()), |ms| (ms, "next".to_owned()));
+        let keeps_order = is_single || waits_ms == 0;
+        assert_eq!(arrivals, if keeps_order { [job, next(waits_ms)] } else { [next(0), job] });
+    }
+}
+
+#[test]
+fn a_timeout_that_is_no_number_is_refused() {
+    for name in ["x-consumer-timeout", "x-consumer-disconnected-timeout"] {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        let def =
+            QueueDef { arguments: table(&[(name, Value::String("1m".into()))]), ..queue("q") };
+        rig.declare("anna", def);
+        assert!(rig.last_answer("anna").contains(name));
+    }
 }

@@ -202,8 +202,17 @@ impl Rig {
 
     /// A new term begins with these rules.
     pub(super) fn follow_rabbitmq(&mut self, rules: isthmus_model::RabbitMqRules) {
-        self.options.rabbitmq = rules;
+        self.open("operator");
+        self.set_rabbitmq_version("operator", if rules.follows_4_3 { "4.3" } else { "4.2" });
+        self.options.rabbitmq.consumer_timeout_ms = rules.consumer_timeout_ms;
         self.crash();
+    }
+
+    pub(super) fn set_rabbitmq_version(&mut self, name: &str, version: &str) {
+        let value = table(&[("value", isthmus_model::Value::String(version.into()))]);
+        let key = crate::policy::rabbitmq_version::key();
+        self.manage(name, isthmus_model::ManageOp::Set { key, value: Some(Arc::new(value)) });
+        self.run();
     }
 
     /// Opens a session of an AMQP 0-9-1 client.

@@ -15,6 +15,7 @@ use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::check_attributes;
 use crate::dispatcher::turn::check_nesting;
+use crate::policy::check_timeouts;
 use crate::topology::{
     Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
     is_relaxed_match, is_service_queue,
@@ -87,6 +88,9 @@ impl Declarations<'_> {
                 )));
             }
             DedupOptions::of(&def.arguments).map_err(CommandError::Precondition)?;
+            check_timeouts(&def.arguments).map_err(|error| {
+                CommandError::Precondition(format!("invalid arg for queue '{}': {error}", def.name))
+            })?;
         }
         // Queues declared one after the other mostly have the same options, and share them.
         def.options.share(&self.catalog.declared_last);

@@ -8,7 +8,7 @@ use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
 use super::{DECLARATION_BYTES, TopologyEditor};
 use crate::dispatcher::advisories::Change;
 use crate::dispatcher::queues::Queue;
-use crate::policy::durable_queue;
+use crate::policy::{durable_queue, rabbitmq_version};
 use crate::topology::{Declared, TopologyError, holding_queue};
 use crate::{Fact, Ledger};
 
@@ -27,6 +27,7 @@ pub(super) fn holding_queue_of(exchange: &str, durable: bool) -> QueueDef {
 impl TopologyEditor<'_> {
     /// Takes over the ledger's queues and policies, at the beginning of a term.
     pub(crate) fn recover(&mut self, ledger: &Ledger) {
+        self.follow_rabbitmq_version(ledger);
         for vhost in ledger.topology().stored_vhosts() {
             let entries = ledger.topology().all_queues_by_id(vhost).unwrap_or_default();
             self.queues.reserve(entries.len());
@@ -49,6 +50,16 @@ impl TopologyEditor<'_> {
         self.catalog.apply_all_policies(self.turn, self.queues, ledger);
         for vhost in ledger.topology().vhosts() {
             self.declare_own_exchange(vhost);
+        }
+    }
+
+    /// Gives all queues the rules of the RabbitMQ version that is committed.
+    pub(crate) fn follow_rabbitmq_version(&mut self, ledger: &Ledger) {
+        self.turn.options.rabbitmq.follows_4_3 = rabbitmq_version::is_4_3(ledger.settings());
+        for id in self.queues.ids().collect::<Vec<_>>() {
+            if self.queues.get_mut(id).is_some_and(|it| it.follow_rabbitmq(self.turn, ledger)) {
+                self.queues.mark_dirty(id);
+            }
         }
     }
 

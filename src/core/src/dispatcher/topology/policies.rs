@@ -281,7 +281,7 @@ impl Catalog {
         self.apply_queue_policies(turn, queues, id);
         if let Some(queue) = queues.get_mut(id) {
             // The previous leader may just have used the burst.
-            queue.spend_rate(u32::MAX, turn.clock.monotonic);
+            queue.spend_rate(u32::MAX, turn.clock.monotonic, false);
         }
         if queues.get(id).is_some_and(Queue::has_unlogged_ttl) {
             self.policy_round.unlogged_ttls.push(id);

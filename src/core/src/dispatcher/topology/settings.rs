@@ -13,7 +13,7 @@ use isthmus_model::{
 use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
 use crate::dispatcher::turn::{Effect, check_nesting};
-use crate::policy::{DISCONNECTED_TIMEOUT, Policy, TopicMoves, is_quorum};
+use crate::policy::{DISCONNECTED_TIMEOUT, Policy, TopicMoves, is_quorum, rabbitmq_version};
 use crate::{Fact, Ledger};
 
 /// The argument that says which type a queue has.
@@ -50,6 +50,8 @@ impl Declarations<'_> {
             self.turn.proposals.add(Fact::Setting { key: key.clone(), value }, SETTING_BYTES);
             if is_policy || MeshScope::is_key(&key) || TopicMoves::is_key(&key) {
                 self.turn.proposals.after_next(Effect::ApplyPolicy { key });
+            } else if key == rabbitmq_version::key() {
+                self.turn.proposals.after_next(Effect::FollowRabbitMqVersion);
             }
             Reply::Ok
         });
@@ -89,7 +91,7 @@ impl Declarations<'_> {
                         .formats()
                         .check_newest("the policy key 'dead-letter-queue' for topics")?;
                 }
-                if policy.without_effect().iter().any(|key| &**key == DISCONNECTED_TIMEOUT) {
+                if policy.definition().disconnected_timeout_ms.is_some() {
                     let what = format!("the policy key '{DISCONNECTED_TIMEOUT}'");
                     ledger.formats().check_newest(&what)?;
                 }

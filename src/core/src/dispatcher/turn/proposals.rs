@@ -29,6 +29,8 @@ pub(crate) enum Effect {
     Resume { session: SessionId },
     /// A policy that has changed applies.
     ApplyPolicy { key: SettingKey },
+    /// The global parameter `rabbitmq_version` has changed.
+    FollowRabbitMqVersion,
     /// The settings of a virtual host that was deleted apply no longer.
     ForgetPolicies { vhost: Arc<str> },
     /// A changed delivery delay applies to the messages that are waiting.

@@ -218,7 +218,7 @@ const GROUPS: &[Group] = &[
     ),
     Group(
         Changed,
-        "messages are requeued when their consumer's connection ends",
+        "there is no default wait for a silent node; set the policy key consumer-disconnected-timeout",
         "consumer_disconnected_timeout",
     ),
     Group(Manual, "set alarms.disk_free to a size", "disk_free_limit.relative"),

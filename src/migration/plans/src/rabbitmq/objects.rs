@@ -32,6 +32,7 @@ pub(super) fn plan(
 ) -> Result<(), Error> {
     objects.iter_mut().filter(|object| !object.is_dropped).for_each(classify);
     queues::keep_delivery_limits(&mut objects, &plan.product);
+    queues::keep_version(&mut objects, source, &plan.product);
     check(&mut objects, source)?;
     permissions::drop_unrestricted(&mut objects);
     drop_dangling_bindings(&mut objects, super::plugins::is_enabled(source, "event_exchange"));

@@ -24,25 +24,36 @@ fn version(product: &str) -> Option<(u32, u32)> {
     Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
 }
 
-/// Selects the rules of the source's version, and its default consumer timeout.
-pub(super) fn keep_rules(source: &Source, plan: &mut Plan) {
+/// The version in the product, or else the one that the configuration reveals.
+fn source_version(source: &Source, product: &str) -> Option<(u32, u32)> {
     let has_new_keys = source.entries.iter().any(|entry| KEYS_OF_4_3.contains(&&*entry.key));
-    let version = version(&plan.product).or(has_new_keys.then_some((4, 3)));
+    version(product).or(has_new_keys.then_some((4, 3)))
+}
+
+/// Adds the global parameter that selects the rules of 4.3, if the source has these.
+pub(super) fn keep_version(objects: &mut Vec<Object>, source: &Source, product: &str) {
+    const NAME: &str = "rabbitmq_version";
+    if source_version(source, product).is_none_or(|version| version < (4, 3))
+        || objects.iter().any(|it| it.is("global_parameters") && it.text("name") == NAME)
+    {
+        return;
+    }
+    let value = json!({ "name": NAME, "value": "4.3" });
+    let detail = "is added, so that the quorum queues of all virtual hosts follow RabbitMQ 4.3";
+    let parameter = Object::new("global_parameters", value, source.origin.clone());
+    objects.push_mut(parameter).note(Changed, detail);
+}
+
+/// Keeps the source's default consumer timeout, and reports what differs for all queues.
+pub(super) fn keep_rules(source: &Source, plan: &mut Plan) {
+    let version = source_version(source, &plan.product);
     let mut details = vec!["classic queues also set x-delivery-count"];
-    match version {
-        Some(version) if version >= (4, 3) => {
-            plan.set("amqp.rabbitmq_version", "4.3");
-            details.push(
-                "the broker must run with the plan's amqp.rabbitmq_version, or a nack counts \
-                 towards the delivery limit",
-            );
-        }
-        Some(_) => {}
-        None => details.push(
+    if version.is_none() {
+        details.push(
             "the version is unknown, so quorum queues have a default delivery limit of 20 and count \
              nacks, as in RabbitMQ 4.0 to 4.2. For another version, add rabbit_version to the \
              definitions and plan again",
-        ),
+        );
     }
     if source.entries.iter().all(|entry| entry.key != "consumer_timeout") {
         // A guess could end consumers for which the operator has raised the timeout.

@@ -87,10 +87,16 @@ impl Queue {
     /// active consumer and the owner of a group receive in queue order, so requeued messages come
     /// first.
     pub(crate) fn waits_for_returns(&self) -> bool {
-        self.rare().is_some_and(|rare| rare.returning > 0)
-            && (self.competing_consumers() <= 1
-                || self.options().single_active_consumer
+        let Some(rare) = self.rare() else { return false };
+        let keeps_order = || {
+            self.options().single_active_consumer
                 || self.sole_consumer().is_some()
-                || self.owners().is_some_and(Owners::keeps_order))
+                || self.owners().is_some_and(Owners::keeps_order)
+        };
+        // A consumer that only happens to be alone does not wait for a silent node.
+        rare.returning > 0 && (self.competing_consumers() <= 1 || keeps_order())
+            || rare.disconnected_timeout_ms.is_some()
+                && keeps_order()
+                && self.checkouts.as_ref().is_some_and(|all| all.has_disconnected())
     }
 }
