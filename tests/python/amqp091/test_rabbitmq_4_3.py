@@ -1,12 +1,15 @@
 """Queues that follow RabbitMQ 4.3. The expected values come from its source."""
 
+import json
+import subprocess
 import time
+from urllib.error import HTTPError
 
 import pika
 import pytest
 from proton import Message, symbol, timestamp
 
-from broker import Broker
+from broker import Broker, binary
 from fleet import api
 from helpers import eventually, get_all, message_count
 from rawamqp10 import connect
@@ -15,7 +18,8 @@ from test_rabbitmq_details import QUORUM, confirming
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    with Broker(tmp_path_factory.mktemp("rabbitmq-4.3"), {"amqp.rabbitmq_version": "4.3"}) as broker:
+    with Broker(tmp_path_factory.mktemp("rabbitmq-4.3")) as broker:
+        api(broker, "global-parameters/rabbitmq_version", {"value": "4.3"}, "PUT")
         yield broker
 
 
@@ -42,6 +46,31 @@ def test_a_reject_is_a_failure_and_a_nack_is_not(channel, name):
         seen.append(counts)
         requeue(tag)
     assert seen == [(None, None), (1, None), (2, None), (3, 1)]
+
+
+def test_an_applied_plan_selects_4_3_on_a_running_broker(tmp_path):
+    source = tmp_path / "definitions.json"
+    source.write_text(json.dumps({"rabbit_version": "4.3.5", "vhosts": [{"name": "/"}]}))
+    arguments = QUORUM | {"x-delivery-limit": 0}
+
+    def survives_a_nack(queue):
+        channel = confirming(broker)
+        channel.queue_declare(queue, durable=True, arguments=arguments)
+        channel.basic_publish("", queue, b"job")
+        channel.basic_nack(next_delivery(channel, queue)[0])
+        left = get_all(channel, queue)
+        channel.connection.close()
+        return left == [b"job"]
+
+    with Broker(tmp_path / "data") as broker:
+        assert not survives_a_nack("earlier")
+        with pytest.raises(HTTPError, match="400"):
+            api(broker, "global-parameters/rabbitmq_version", {"value": 4.3}, "PUT")
+        url = f"http://127.0.0.1:{broker.ports['http']}"
+        subprocess.run([binary(), "migrate", "apply", source, "--url", url], check=True)
+        assert survives_a_nack("earlier") and survives_a_nack("later")
+        broker.restart()
+        assert survives_a_nack("earlier")
 
 
 def test_a_message_without_a_priority_has_4(channel, name):

@@ -60,6 +60,23 @@ def test_auto_delete_queues_outlast_their_consumers_standby(cluster, ending):
             eventually(lambda queue=queue: not queue_exists(connection, queue))
 
 
+def test_a_paused_standby_keeps_its_deliveries_for_the_disconnected_timeout(cluster):
+    leader, standby = cluster.leader(), cluster.standby()
+    queues = {"held": {"x-consumer-disconnected-timeout": 600_000}, "plain": {}}
+    with leader.connect() as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for queue, arguments in queues.items():
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+            channel.basic_publish("", queue, b"job")
+        with consume(standby, "held", heartbeat_s=3), consume(standby, "plain", heartbeat_s=3):
+            standby.pause()
+            eventually(lambda: not any(consumers(channel, queue) for queue in queues), 40)
+        standby.resume()
+        eventually(lambda: message_count(channel, "plain") == 1)
+        assert message_count(channel, "held") == 0
+
+
 def test_a_will_waits_until_its_device_can_know_of_a_paused_standby(cluster):
     leader, standby = cluster.leader(), cluster.standby()
 

@@ -230,6 +230,11 @@ def test_a_queue_that_cannot_be_shared_says_why(mesh):
     assert "FIFO queues cannot be federated" in links[0]["error"]
     assert west.count("q-orders.fifo") is None
     east.api("DELETE", "queues/{vhost}/q-orders.fifo")
+    east.add_policy("keyed", "^q-keyed$", order_by_header="customer")
+    east.declare("q-keyed")
+    assert "ordered by key" in east.wait_links(2, "error", queue="q-keyed")[0]["error"]
+    east.api("DELETE", "queues/{vhost}/q-keyed")
+    east.api("DELETE", "policies/{vhost}/keyed")
 
 
 def test_a_queue_that_is_created_again_gets_the_members_bindings_back(mesh):

@@ -5,7 +5,7 @@ import json
 import shutil
 import subprocess
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -13,6 +13,7 @@ from broker import Broker
 from helpers import PATIENCE_S, eventually
 from interop import Amqp
 from ports import Ports
+from rawmqtt import PUBLISH, Mqtt, number, packet, text
 from test_mqtt_inflight import burst
 
 pytestmark = [
@@ -243,3 +244,25 @@ def test_control_characters_do_not_block_a_session(isthmus, at):
     command = ["mosquitto_sub", *session, "-C", "2", "-W", "40", "-F", "%t|%P|%p"]
     got = subprocess.check_output(command, text=True).splitlines()
     assert got == ["control/a b|trace:c d|first", "control/next||second"]
+
+
+@pytest.mark.parametrize("qos", [0, 1, 2])
+def test_no_property_disconnects_a_subscriber(isthmus, at, name, qos):
+    def publish(value):
+        block = b"\x03" + text(value) + b"\x08" + text(value) + b"\x26" + text(value) + text(value)
+        packet_id = sender.next_id() if qos else b""
+        return packet(PUBLISH, qos << 1, text(name) + packet_id + number(len(block)) + block + b"x")
+
+    def shown(value):
+        return {"content-type": value, "response-topic": value, "user-properties": {value: value}}
+
+    sent = ["plain"] * 4 + ["a\x01b", "a\uffffb", "a\x85b"] + ["plain"] * 4
+    how = [*at, "-V", "5", "-q", str(qos), "-t", name, "-C", str(len(sent))]
+    with ExitStack() as stack:
+        # With so many receivers and messages, a batch is encoded once or written as a run.
+        subscribers = [stack.enter_context(Subscriber(*how)) for _ in range(5)]
+        sender = stack.enter_context(Mqtt(isthmus.ports["mqtt"]))
+        sender.write(b"".join(map(publish, sent)))
+        for subscriber in subscribers:
+            got = [each["properties"] for each in subscriber.messages()]
+            assert got == [shown(value if value == "plain" else "a b") for value in sent]

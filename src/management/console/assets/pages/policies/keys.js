@@ -57,6 +57,7 @@ export const GROUPS = [
     { name: 'delivery-limit', label: 'Delivery limit', type: 'count', min: -1, isForOperators: true,
       hint: 'Retries of a failed delivery; -1 for no limit. For classic queues, apply the policy to that type.' },
     { name: 'consumer-timeout', label: 'Consumer timeout', type: 'time', isForOperators: true },
+    { name: 'consumer-disconnected-timeout', label: 'Disconnected consumer timeout', type: 'time' },
     { name: 'delayed-retry-type', label: 'Delayed retry', isForOperators: true,
       type: { failed: 'Failed messages', returned: 'Returned messages', all: 'All messages', disabled: 'Disabled' } },
     { name: 'delayed-retry-poison', label: 'Retry JMS poison messages', type: 'flag' },

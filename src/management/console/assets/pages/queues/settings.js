@@ -52,6 +52,7 @@ const ARGUMENTS = {
   'delivery-limit': ['Delivery limit', (n) => n < 0 ? 'Unlimited' : count(n)],
   undeliverable: ['Undeliverable messages', String],
   'consumer-timeout': ['Consumer timeout', milliseconds],
+  'consumer-disconnected-timeout': ['Disconnected consumer timeout', milliseconds],
   'single-active-consumer': ['Single active consumer', onOff],
   'dead-letter-exchange': ['Dead-letter exchange', (name) => name || 'Default exchange'],
   'dead-letter-routing-key': ['Dead-letter routing key', plain],
