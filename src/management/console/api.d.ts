@@ -577,6 +577,8 @@ export interface BridgeCounts {
   bytes: number
   /** Detected as duplicates and not stored again. */
   deduplicated: number
+  /** Messages in whose body a field was removed or renamed. */
+  edited: number
   /** Not sent, because their time to live had run out. */
   expired: number
   /** Attempts that a function has failed. */

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use isthmus_contract::jms::{Kind, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule};
 use isthmus_model::jms::USER;
 use isthmus_model::jobs::JOB_ID;
-use isthmus_model::{Encoding, EncodingId, Properties, Table, Typed, Value};
+use isthmus_model::{Encoding, EncodingId, Properties, Table, Typed, Value, shape};
 
 use super::Dispatch;
 use crate::OpenWireEncoding;
@@ -197,6 +197,28 @@ impl Outgoing<'_> {
         };
         foreign.head(MessageId::default(), |_| None, self.expiration.unwrap_or(0))
     }
+}
+
+/// The stored head `old` for a new body, which is the JSON of `typed` in a map or stream message. The
+/// result holds no copy of the old body.
+pub fn head_for_body(old: &[u8], typed: Option<&Typed>) -> Option<Vec<u8>> {
+    let head = Head::read(old).ok()?;
+    let (mut bytes, shape) = (Vec::new(), typed.map(shape::of).unwrap_or_default());
+    let content = match (head.kind, typed) {
+        (types::MAP_MESSAGE, Some(Typed::Map(entries))) => {
+            values::write_map(&mut bytes, entries);
+            Content::Original(&bytes, Text(shape.as_bytes()))
+        }
+        (types::STREAM_MESSAGE, Some(Typed::List(items))) => {
+            items.iter().for_each(|item| values::write(&mut bytes, item));
+            Content::Original(&bytes, Text(shape.as_bytes()))
+        }
+        (types::TEXT_MESSAGE | types::BYTES_MESSAGE, _) => Content::Body,
+        _ => return None,
+    };
+    let mut out = Vec::new();
+    Head { content, extras: Extras { compressed: None, ..head.extras }, ..head }.write(&mut out);
+    Some(out)
 }
 
 /// The head of a transient message that has only text properties, and perhaps a temporary queue to

@@ -14,7 +14,7 @@ pub use commands::{
 };
 pub use events::{Dispatch, Event, Refusal};
 pub use jms::{Address, Body, JmsMessage};
-pub use messages::{Outgoing, Stored, request_head};
+pub use messages::{Outgoing, Stored, head_for_body, request_head};
 pub use overheard::WireFormat;
 
 /// The first version in which a message id has a text of its own: ActiveMQ 5.9.

@@ -183,6 +183,9 @@ pub struct BridgeCounts {
     /// Attempts that a function has failed.
     pub failed: u64,
     pub filtered: u64,
+    /// Messages in whose body a field was removed or renamed.
+    #[serde(default)]
+    pub edited: u64,
     pub looped: u64,
     pub unroutable: u64,
     /// Not sent, because their time to live had run out.

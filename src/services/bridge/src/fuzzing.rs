@@ -27,6 +27,7 @@ pub fn parse(bytes: &[u8]) {
     openwire_frame(bytes);
     isthmus_stream::client::Event::read(bytes).ok();
     rabbitmq_message(bytes);
+    crate::transform::json::reference::compare(bytes);
     let mut refusal = hyper::Response::new(bytes.to_vec().into());
     *refusal.status_mut() = StatusCode::BAD_REQUEST;
     for api in [Api::Sqs, Api::Lambda] {

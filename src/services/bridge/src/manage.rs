@@ -438,9 +438,9 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
         isthmus_selector::matches(selector, &message.properties, message.redelivered)
     });
     if !is_selected || transform::apply(cx, &mut message) != Fate::Forward {
-        return Some(
-            json!({ "not_sent": "the filter or loop detection holds the first message back" }),
-        );
+        let reason = message.rejection.as_deref();
+        let reason = reason.unwrap_or("the filter or loop detection holds the first message back");
+        return Some(json!({ "not_sent": reason }));
     }
     let end = std::str::from_utf8(&message.body)
         .map_or(SAMPLE_BYTES_MAX, |text| text.floor_char_boundary(SAMPLE_BYTES_MAX));

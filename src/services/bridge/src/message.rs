@@ -15,7 +15,7 @@ use isthmus_model::{Annotations, EncodingId, Properties, RecordFlags, Value};
 
 use crate::amqp091::head::with_headers;
 use crate::expiry::Expiry;
-use crate::transform::Original;
+use crate::transform::{Original, json};
 
 /// The header by which queues and exchanges deduplicate.
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
@@ -69,6 +69,8 @@ pub struct Message {
     pub property_bytes: usize,
     /// The body.
     pub body: Bytes,
+    /// What templates read from the body, as it came.
+    pub(crate) body_values: json::Values,
     /// What this broker stores beside it: the envelope of an SNS notification, which only SQS
     /// receivers get, or the address that consumers see.
     pub(crate) annotations: Option<Arc<Annotations>>,

@@ -1,6 +1,8 @@
 //! What happens to a message between source and destination: selection, loop detection, its new
-//! address, and changes to headers and properties.
+//! address, and changes to headers, properties and the fields of its body.
 
+mod body;
+pub(crate) mod json;
 pub(crate) mod loops;
 mod original;
 mod partition;
@@ -62,6 +64,10 @@ fn prepare(cx: &Context, message: &mut Message) -> Fate {
     if message.is_unwanted || !leaves_unselected && selector.as_ref().is_some_and(is_unselected) {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop(Discard::Filtered);
+    }
+    if let Err(reason) = body::apply(cx, message) {
+        message.rejection = Some(reason);
+        return Fate::DeadLetter;
     }
     if !destination.has_typed_bodies {
         add_shape(message);

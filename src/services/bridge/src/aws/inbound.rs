@@ -19,7 +19,7 @@ use crate::message::{DEDUPLICATION, Message, Receipt, hash};
 use crate::transform::MARKS;
 
 /// The attributes that mark a pointer to S3, in newer and older extended clients.
-const POINTER_MARKS: [&str; 2] = [PAYLOAD_SIZE, "SQSLargePayloadSize"];
+pub(crate) const POINTER_MARKS: [&str; 2] = [PAYLOAD_SIZE, "SQSLargePayloadSize"];
 
 /// A received message whose body is still as SQS had it.
 pub(crate) struct Inbound {

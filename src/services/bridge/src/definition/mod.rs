@@ -4,6 +4,8 @@ mod amqp10;
 mod aws;
 mod capabilities;
 mod environment;
+mod field_path;
+mod fields;
 mod keys;
 mod kinds;
 mod lambda;
@@ -26,6 +28,8 @@ use isthmus_selector::Selector;
 
 pub(crate) use self::aws::{Bucket, Credentials, Overflow, Receiving, Sending, Service};
 use self::capabilities::{DestinationCapabilities, SourceCapabilities};
+pub(crate) use self::field_path::{FieldPath, Step};
+pub(crate) use self::fields::{Rule, Treatment, Wanted};
 pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
@@ -176,6 +180,10 @@ pub(crate) struct Changes {
     pub(crate) group: Option<Template>,
     /// Set if the destination has shards.
     pub(crate) partitioning: Option<Partitioning>,
+    /// What happens to the fields of the body.
+    pub(crate) fields: Option<Rule>,
+    /// What templates read from the body.
+    pub(crate) wanted: Option<Wanted>,
     pub(crate) removed_headers: Vec<String>,
     pub(crate) text_headers: Vec<(String, Template)>,
     pub(crate) other_headers: Table,

@@ -84,7 +84,7 @@ impl Definition {
         }
         let mut reader =
             Reader { keys: Keys::new(table, spelling), vhost, name, shown: Vec::new() };
-        let mut definition = reader.definition(kinds)?;
+        let mut definition = reader.definition(kinds)?.plan_fields()?;
         reader.keys.finish()?;
         if definition.queues().is_some_and(|[from, to]| from == to) {
             return Err("source and destination are the same queue".to_owned());
@@ -576,6 +576,7 @@ impl Reader<'_> {
                 prefix.to_owned()
             },
             group: keys.parsed("dest-group", Template::parse)?,
+            fields: super::Rule::read(keys)?,
             removed_headers: keys.texts("remove-headers")?,
             properties: keys.table("dest-publish-properties")?,
             adds_forward_headers: keys.flag("dest-add-forward-headers")?,

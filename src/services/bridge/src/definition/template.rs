@@ -1,9 +1,11 @@
 //! Texts with parts of a message in them, such as `eu.${routing_key}`.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use isthmus_mqtt::convert::topic::swapped_text;
 
+use super::{FieldPath, Step};
 use crate::message::{Message, text_of};
 
 /// Variables in one template. Each may copy a long header.
@@ -22,6 +24,7 @@ enum Piece {
     ReplyTo,
     Group,
     Header(String),
+    Body(Arc<FieldPath>),
 }
 
 /// A parsed text with placeholders.
@@ -55,6 +58,13 @@ impl Template {
                 ("correlation_id", _) => Piece::CorrelationId,
                 ("reply_to", _) => Piece::ReplyTo,
                 ("group", _) => Piece::Group,
+                _ if name.starts_with("body.") || name.starts_with("body[") => {
+                    let path = FieldPath::parse(&name.replacen("body", "$", 1))?;
+                    if path.0.contains(&Step::Each) {
+                        return Err(format!("${{{name}}} must name one value; replace [*] by [0]"));
+                    }
+                    Piece::Body(Arc::new(path))
+                }
                 _ if name.starts_with("topic.") => {
                     let level = name["topic.".len()..].parse::<usize>().ok();
                     let level = level.and_then(|level| level.checked_sub(1));
@@ -62,7 +72,7 @@ impl Template {
                 }
                 _ => {
                     let all = "exchange, routing_key, topic, topic.N, message_id, correlation_id, \
-                               reply_to, group and header.NAME";
+                               reply_to, group, header.NAME and body.PATH";
                     return Err(format!("unknown variable '{name}'; expected one of: {all}"));
                 }
             });
@@ -83,6 +93,14 @@ impl Template {
             [Piece::Text(text)] => Some(text),
             _ => None,
         }
+    }
+
+    /// The paths that it reads from the body.
+    pub(super) fn body_paths(&self) -> impl Iterator<Item = &Arc<FieldPath>> {
+        self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Body(path) => Some(path),
+            _ => None,
+        })
     }
 
     /// The text for `message`. What the message lacks is empty.
@@ -117,6 +135,10 @@ impl Template {
                 Piece::ReplyTo => properties.reply_to.as_deref().map(Cow::from),
                 Piece::Group => properties.group_id.as_deref().map(Cow::from),
                 Piece::Header(name) => properties.headers.get(name).map(text_of).map(Cow::from),
+                Piece::Body(path) => {
+                    let found = message.body_values.iter().find(|(other, _)| other == path);
+                    found.map(|(_, text)| Cow::from(text))
+                }
             };
             append(&mut out, &value.unwrap_or_default());
         }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, Properties};
+use bytes::Bytes;
+use isthmus_model::shape::SHAPE;
+use isthmus_model::{Annotations, EncodingId, Properties, Value};
 
 use super::MARKS;
 use crate::definition::Changes;
@@ -16,6 +18,16 @@ pub(crate) struct Original {
     annotations: Option<Arc<Annotations>>,
     /// Only if the definition changes them.
     properties: Option<Box<Properties>>,
+    /// Only if the definition changes its fields.
+    body: Option<Box<Body>>,
+}
+
+/// A body, with what describes it.
+#[derive(Debug)]
+struct Body {
+    bytes: Bytes,
+    head: Option<(EncodingId, Bytes)>,
+    shape: Option<Value>,
 }
 
 impl Original {
@@ -25,6 +37,13 @@ impl Original {
             routing_key: message.routing_key.clone(),
             annotations: message.annotations.clone(),
             properties: changes.edits_properties().then(|| Box::new(message.properties.clone())),
+            body: changes.fields.is_some().then(|| {
+                Box::new(Body {
+                    bytes: message.body.clone(),
+                    head: message.head.clone(),
+                    shape: message.properties.headers.get(SHAPE).cloned(),
+                })
+            }),
         }
     }
 
@@ -32,6 +51,11 @@ impl Original {
     pub(crate) fn restore(self, message: &mut Message) {
         (message.exchange, message.routing_key) = (self.exchange, self.routing_key);
         message.annotations = self.annotations;
+        if let Some(body) = self.body {
+            (message.body, message.head, message.keeps_head) = (body.bytes, body.head, false);
+            message.remove_headers(|name| name == SHAPE);
+            message.properties.headers.0.extend(body.shape.map(|shape| (SHAPE.to_owned(), shape)));
+        }
         let Some(properties) = self.properties else { return };
         let changed = std::mem::replace(&mut message.properties, *properties);
         message.keeps_head = false;

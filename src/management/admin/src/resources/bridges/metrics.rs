@@ -27,7 +27,7 @@ const GAUGES: [Gauge; 6] = [
 ];
 
 /// The counts that are values of the label `result`.
-fn results(counts: &BridgeCounts) -> [(&'static str, u64); 10] {
+fn results(counts: &BridgeCounts) -> [(&'static str, u64); 11] {
     [
         ("forwarded", counts.forwarded),
         ("repeated", counts.repeated),
@@ -35,6 +35,7 @@ fn results(counts: &BridgeCounts) -> [(&'static str, u64); 10] {
         ("rejected", counts.rejected),
         ("failed", counts.failed),
         ("filtered", counts.filtered),
+        ("edited", counts.edited),
         ("looped", counts.looped),
         ("unroutable", counts.unroutable),
         ("expired", counts.expired),

@@ -8,6 +8,7 @@ import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, jsonField, optional, picker, row, section, vhostField } from '../../ui/form.js'
 import { isReference, passwordField, withoutSecrets } from '../../ui/secrets.js'
+import { bodyFields } from './fields.js'
 import { connectionTest } from './test.js'
 
 /** @typedef {Record<string, any>} Definition the value of a shovel parameter */
@@ -192,12 +193,14 @@ export async function editBridge(stored) {
   const { filter: selector, ...rest } = stored?.value ?? {}
   spreadAwsKeys(rest)
   const [from, to] = [endFields('src', rest, vhost), endFields('dest', rest, vhost)]
+  const fields = bodyFields(rest)
   const filter = el('input', { value: selector, placeholder: 'All messages', spellcheck: 'false' })
   const hasMore = Object.keys(rest).length > 0
   const more = jsonField('Other keys', { value: hasMore ? stringifyJson(rest, null, 2) : '', rows: 4,
     placeholder: '{"src-prefetch-count": 100}', hint: 'Any key of the bridges manual, as JSON.' })
   const body = (others = more.value() ?? {}) =>
-    ({ value: { ...others, ...from.read(others), ...to.read(others), filter: filter.value || undefined } })
+    ({ value: { ...others, ...from.read(others), ...to.read(others), ...fields.read(),
+      filter: filter.value || undefined } })
   const result = connectionTest()
   const test = button('Test connection', () => result.run(
     () => change('POST', path`bridges/${vhost()}/${name.value || 'new'}/test`, body())), { icon: 'test' })
@@ -207,6 +210,7 @@ export async function editBridge(stored) {
     content: [
       place && row(field('Name', name), place.node),
       el('div', { class: 'bridge-ends' }, from.node, to.node),
+      fields.node,
       optional('Filter and advanced settings', hasMore || Boolean(selector),
         field('Filter', filter, 'A JMS selector, such as region = \'eu\'.'), more.node),
       actions(test, el('small', {}, 'The bridge runs with your permissions.')), result.node,

@@ -67,8 +67,9 @@ pub(crate) fn record(
         return Ok(kinesis_record(origin, record, &message.body));
     }
     let view = message.reception.as_ref().and_then(|reception| reception.view.as_ref());
+    let is_changed = cx.definition.changes_content() || cx.definition.changes.fields.is_some();
     let entry;
-    let (body, attributes) = match view.filter(|_| !cx.definition.changes_content()) {
+    let (body, attributes) = match view.filter(|_| !is_changed) {
         Some(view) => (&view["Body"], &view["MessageAttributes"]),
         None => {
             entry = outbound::entry(message, function, &how.sending, None)?.show();
