@@ -71,6 +71,10 @@ def test_devices_to_sqs_and_back(follow):
     follow(ROOT / "docs" / "guides" / "devices-to-sqs.md")
 
 
+def test_removing_personal_data(follow):
+    follow(ROOT / "docs" / "guides" / "remove-personal-data.md")
+
+
 @pytest.mark.mosquitto
 def test_the_example_in_the_readme(follow, tmp_path):
     commands = (ROOT / "README.md").read_text().split("```sh\n")[2].split("```")[0]

@@ -114,7 +114,7 @@ impl Pass<'_> {
     fn record<E: de::Error>(&mut self, path: &Arc<FieldPath>, value: &RawValue) -> Result<(), E> {
         let text = match value.get() {
             "null" => Cow::Borrowed(""),
-            json if json.starts_with('"') => unquoted(value)?,
+            json if json.starts_with('"') => unquoted::<E>(value)?,
             json => Cow::Borrowed(json),
         };
         if text.len() > VALUE_BYTES_MAX {
@@ -161,7 +161,7 @@ impl<'t> Place<'_, 't> {
     /// Deals with a value that was read as a whole. It is parsed again only if a path leads into it.
     fn visit_raw<E: de::Error>(self, value: &'t RawValue) -> Result<(), E> {
         if let Some(path) = self.wanted.and_then(|wanted| wanted.path.as_ref()) {
-            self.pass.record(path, value)?;
+            self.pass.record::<E>(path, value)?;
         }
         if self.rule.is_some() || self.wanted.is_some_and(|wanted| !wanted.parts.is_empty()) {
             self.enter(value.get()).map_err(E::custom)?;
@@ -206,7 +206,7 @@ impl<'t> Visitor<'t> for Place<'_, 't> {
         let Place { pass, rule, wanted } = self;
         let (mut is_first, mut seen) = (true, Seen::default());
         while let Some(key) = members.next_key::<&RawValue>()? {
-            let name = unquoted(key)?;
+            let name = unquoted::<M::Error>(key)?;
             let is_here = |step: &Step| matches!(step, Step::Field(other) if *other == *name);
             let wanted = wanted.and_then(|wanted| wanted.part(is_here));
             let treatment = rule.map_or(Treatment::Keep(None), |rule| rule.treatment(&name));
@@ -218,7 +218,7 @@ impl<'t> Visitor<'t> for Place<'_, 't> {
             match treatment {
                 Treatment::Remove => {
                     let value = members.next_value()?;
-                    Place { pass, rule: None, wanted }.visit_raw(value)?;
+                    Place { pass, rule: None, wanted }.visit_raw::<M::Error>(value)?;
                     pass.cut_member(key, value, is_first);
                 }
                 Treatment::Keep(field) => {
