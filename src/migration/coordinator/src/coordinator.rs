@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_api::migrations::cutover::{MigrationStatus, SwitchBrokers, SwitchCheck, SwitchResult};
+use isthmus_api::migrations::cutover::{
+    MigrationState, MigrationStatus, SwitchBrokers, SwitchCheck, SwitchResult,
+};
 use isthmus_bridge::Bridges;
 use isthmus_bridge::old_broker::{Alignment, OldBroker};
 use isthmus_broker::{Broker, Client, Environment, LeaderService, ServiceRunner};
@@ -131,15 +133,24 @@ impl Coordinator {
         }
     }
 
-    fn current(&self) -> Option<Current> {
-        let stored = Arc::clone(self.broker.settings().borrow().get(&self.key)?);
+    /// Fails if the record cannot be read. Either broker may then be in charge, so clients wait.
+    fn read(&self) -> Result<Option<Current>, String> {
+        let stored = self.broker.settings().borrow().get(&self.key).cloned();
+        let Some(stored) = stored else { return Ok(None) };
         let mut current = self.current.lock();
         // The relay's CA file may appear later.
         let is_blocked = |it: &Current| {
             matches!(it.admission, Admission::Hold) && it.record.stage.reached().is_some()
         };
         if current.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.stored, &stored) || is_blocked(it)) {
-            let record = Arc::new(Record::read(&self.broker, &stored)?);
+            let record = Record::read(&self.broker.open_secrets(&self.key, &stored));
+            let record = record.map_err(|error| {
+                format!(
+                    "clients are waiting, because the stored migration cannot be read ({error}); \
+                     `isthmus migrate start` replaces it, with the old broker in charge"
+                )
+            })?;
+            let Some(record) = record.map(Arc::new) else { return Ok(None) };
             let is_same = |it: &Record| {
                 (&it.address, &it.owner, &it.external_owner)
                     == (&record.address, &record.owner, &record.external_owner)
@@ -149,7 +160,11 @@ impl Coordinator {
             *current =
                 Some(Current { admission: Self::admission_of(&record, &old), stored, record, old });
         }
-        current.clone()
+        Ok(current.clone())
+    }
+
+    fn current(&self) -> Option<Current> {
+        self.read().ok().flatten()
     }
 
     pub(crate) fn record(&self) -> Option<Arc<Record>> {
@@ -158,7 +173,7 @@ impl Coordinator {
 
     /// Both brokers of the latest migration, also if it is finished.
     pub(crate) fn latest<'a>(&'a self, operator: &'a Client) -> Result<Live<'a>, CommandError> {
-        let Current { record, old, .. } = self.current().ok_or_else(not_running)?;
+        let Current { record, old, .. } = self.read().map_err(refused)?.ok_or_else(not_running)?;
         let record = Mutex::new(Record::clone(&record));
         Ok(Live { coordinator: self, old, operator, record, owner: None })
     }
@@ -192,7 +207,13 @@ impl Coordinator {
 
     /// The latest migration. It asks no other broker.
     pub fn status(&self) -> Option<MigrationStatus> {
-        let Current { record, old, admission, .. } = self.current()?;
+        let Current { record, old, admission, .. } = match self.read() {
+            Ok(current) => current?,
+            Err(error) => {
+                let (state, error) = (MigrationState::CuttingOver, Some(error));
+                return Some(MigrationStatus { state, error, ..MigrationStatus::default() });
+            }
+        };
         let is_blocked = matches!(admission, Admission::Hold) && record.stage.reached().is_some();
         let unrelayed = is_blocked.then(|| old.relay_connector().err()).flatten();
         let progress = self.progress.lock();
@@ -217,7 +238,8 @@ impl Coordinator {
     /// # Errors
     /// If it is, or is changing.
     pub fn check_manual_move(&self) -> Result<(), CommandError> {
-        match self.record().filter(|it| it.is_running() && it.stage.reached() != Some(Side::Here)) {
+        let record = self.read().map_err(refused)?.map(|it| it.record);
+        match record.filter(|it| it.is_running() && it.stage.reached() != Some(Side::Here)) {
             Some(record) => Err(refused(format!(
                 "{} is in charge, so no client would receive messages that are moved here; use `isthmus \
                  migrate cutover`",
@@ -419,7 +441,9 @@ struct WeakGate(std::sync::Weak<Coordinator>);
 impl Gate for WeakGate {
     fn admission(&self) -> Admission {
         let Some(coordinator) = self.0.upgrade() else { return Admission::Hold };
-        coordinator.current().map_or(Admission::Serve, |it| it.admission)
+        coordinator
+            .read()
+            .map_or(Admission::Hold, |it| it.map_or(Admission::Serve, |it| it.admission))
     }
 }
 

@@ -1,7 +1,6 @@
 //! The migration among the broker's settings. A cluster has at most one.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use isthmus_api::migrations::cutover::{MigrationState, RelayRoute};
 use isthmus_bridge::old_broker::Address;
@@ -55,9 +54,9 @@ pub(crate) fn key() -> SettingKey {
 }
 
 impl Record {
-    /// `None` for the migration of release 0.5, which the upgrade removes.
-    pub(crate) fn read(broker: &Broker, stored: &Arc<Table>) -> Option<Record> {
-        serde_json::from_value(convert::object(&broker.open_secrets(&key(), stored))).ok()
+    /// `None` for the migration of release 0.5, which has no stage, and which the upgrade removes.
+    pub(crate) fn read(stored: &Table) -> Result<Option<Record>, serde_json::Error> {
+        stored.get("stage").map(|_| serde_json::from_value(convert::object(stored))).transpose()
     }
 
     pub(crate) async fn store(
@@ -89,5 +88,21 @@ impl Record {
     pub(crate) fn is_paused(&self, broker: &Broker) -> bool {
         let pause = RestorePause::of(&broker.settings().borrow());
         self.is_running() && pause.is_some_and(|it| self.resumed_after != Some(it.backup_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_unreadable_record_is_not_taken_for_a_missing_one() {
+        let read = |fields: Json| {
+            Record::read(&convert::table(fields.as_object().expect("an object").clone()))
+        };
+        assert!(matches!(read(json!({ "hold_seconds": 30 })), Ok(None)));
+        assert!(read(json!({ "stage": "of a later release" })).is_err());
     }
 }

@@ -164,7 +164,11 @@ impl Brokers for Live<'_> {
     fn report(&self, remaining: Result<u64, String>) {
         let mut progress = self.coordinator.progress.lock();
         if let (Err(error), None) = (&remaining, &progress.error) {
-            tracing::warn!(error, "the migration cannot move messages; it keeps retrying");
+            tracing::warn!(
+                from = self.old.address().origin,
+                error,
+                "the migration cannot move messages, and keeps retrying; see `isthmus migrate status`"
+            );
         }
         progress.remaining = remaining.as_ref().ok().copied().or(progress.remaining);
         progress.error = remaining.err();
