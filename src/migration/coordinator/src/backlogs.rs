@@ -105,7 +105,7 @@ async fn drain(
 }
 
 /// Whether `stop` is true, or becomes so within `pause`.
-async fn stops_within(stop: &watch::Receiver<bool>, pause: Duration) -> bool {
+pub(crate) async fn stops_within(stop: &watch::Receiver<bool>, pause: Duration) -> bool {
     tokio::time::timeout(pause, stop.clone().wait_for(|it| *it)).await.is_ok()
 }
 

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::Side;
-use crate::backlogs::{end_pause, keep_moving};
+use crate::backlogs::{end_pause, keep_moving, stops_within};
 use crate::brokers::Brokers;
 use crate::live::Live;
 use crate::planner::plan;
@@ -33,6 +33,9 @@ const CHECKED_FOR_MS: u64 = 30 * 24 * 3_600_000;
 
 /// How often a migration without work looks at its record again, as after a restore was resumed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// After a pause, clients get this long to reconnect before the remaining backlogs load both brokers.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(1);
 
 /// A request for a switch stops waiting for its backlogs when they have failed for this long.
 const FAILING_MAX: Duration = Duration::from_secs(20);
@@ -421,6 +424,9 @@ impl Coordinator {
             && (at == Side::Here || record.is_rolled_back)
             && !record.is_paused(&self.broker)
         {
+            if record.stage.reached().is_none() {
+                stops_within(stop, RECONNECT_WITHIN).await;
+            }
             keep_moving(&live, at.other(), stop).await;
         }
         Ok(())
@@ -430,7 +436,7 @@ impl Coordinator {
         while !*stop.borrow() {
             // It fails while the migration is paused, and when the term ends.
             self.work(&stop).await.ok();
-            tokio::time::timeout(IDLE_INTERVAL, stop.clone().wait_for(|it| *it)).await.ok();
+            stops_within(&stop, IDLE_INTERVAL).await;
         }
     }
 }

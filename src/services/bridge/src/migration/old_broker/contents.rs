@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::try_join_all;
 use isthmus_api::migrations::{MoveKind, OldClientRole};
 use isthmus_contract::jms::is_pattern;
 use isthmus_model::federation::PURPOSE;
@@ -23,6 +24,10 @@ use crate::migration::survey::permissions::unable_to_retry;
 use crate::migration::survey::{Management, Survey, rabbitmq};
 use crate::migration::{bridge_name, names};
 use crate::rabbitmq::{DELIVERY_LIMIT_MIN, delays_returns};
+
+/// A channel of RabbitMQ asks one queue at a time, so several connections share a long list.
+const SHARES_MAX: usize = 4;
+const SHARE_MIN: usize = 500;
 
 /// A queue, a stream, the durable subscriptions of a client ID, or a scheduler.
 #[derive(Clone, Debug, Default)]
@@ -158,19 +163,22 @@ fn socket_address(text: &str) -> Option<SocketAddr> {
 }
 
 /// The ready messages and the consumers of RabbitMQ's queues, and its major version.
-async fn count(
-    cx: &Context,
-    names: &[&str],
-) -> Result<(Vec<Option<(u32, u32)>>, Option<u32>), String> {
-    if names.is_empty() {
-        return Ok((Vec::new(), None));
-    }
+type Counts = (Vec<Option<(u32, u32)>>, Option<u32>);
+
+async fn count_share(cx: &Context, names: &[&str]) -> Result<Counts, String> {
     let Connection::RabbitMq(mut connection) = Connection::open(cx).await.map_err(shown)? else {
         return Err("it is not RabbitMQ".to_owned());
     };
     let counted = (connection.count_queues(names).await.map_err(shown)?, connection.rabbitmq());
     connection.close().await.ok();
     Ok(counted)
+}
+
+async fn count(cx: &Context, names: &[&str]) -> Result<Counts, String> {
+    let shares = names.chunks(names.len().div_ceil(SHARES_MAX).max(SHARE_MIN));
+    let counted = try_join_all(Vec::from_iter(shares.map(|it| count_share(cx, it)))).await?;
+    let version = counted.first().and_then(|it| it.1);
+    Ok((counted.into_iter().flat_map(|it| it.0).collect(), version))
 }
 
 impl ListedQueue {
