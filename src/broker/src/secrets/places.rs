@@ -22,7 +22,19 @@ const AWS_ADDRESS: [&str; 6] = [
 ];
 
 /// The protocols that never use AWS's keys.
-const OTHER_PROTOCOLS: [&str; 5] = ["local", "amqp091", "amqp10", "mqtt", "openwire"];
+const OTHER_PROTOCOLS: [&str; 6] = ["local", "amqp091", "amqp10", "mqtt", "openwire", "http"];
+
+/// The keys of an HTTP destination that have secrets outside of URIs.
+const HTTP_HEADERS: &str = "dest-headers";
+const CLIENT_SECRET: &str = "dest-oauth-client-secret";
+
+/// An API can expect its key in a header of any name, so only these are shown.
+const PUBLIC_HEADERS: [&str; 6] =
+    ["accept", "accept-language", "content-encoding", "content-type", "prefer", "user-agent"];
+
+/// A parameter in the query of an HTTP URL is a secret if its name has one of these.
+const SECRET_PARAMETERS: [&str; 8] =
+    ["auth", "code", "credential", "key", "pass", "secret", "sig", "token"];
 
 /// A password or a key in a definition.
 pub(super) struct Secret<'v> {
@@ -38,6 +50,20 @@ type Replace<'r> = &'r mut dyn FnMut(Secret<'_>) -> String;
 /// References to the secrets of the configuration are only names.
 fn is_secret(text: &str) -> bool {
     !text.is_empty() && !(text.starts_with("${secret.") && text.ends_with('}'))
+}
+
+/// A template without its variables and references.
+fn fixed_text(template: &str) -> String {
+    let mut pieces = template.split("${");
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |text, piece| text + piece.split_once('}').map_or(piece, |(_, rest)| rest))
+}
+
+/// Whether the value of a header of an HTTP destination is masked.
+pub fn is_secret_header(name: &str, value: &str) -> bool {
+    let fixed = fixed_text(value).to_ascii_lowercase();
+    !PUBLIC_HEADERS.contains(&name.to_ascii_lowercase().as_str())
+        && !matches!(fixed.trim(), "" | "basic" | "bearer" | "token")
 }
 
 /// Where the host of a URI begins, and where its password is.
@@ -57,13 +83,18 @@ fn login(uri: &str) -> (usize, Option<Range<usize>>) {
     }
 }
 
-/// The password of a URI, and that of its TLS key, which RabbitMQ has in the query.
+/// The password of a URI, and those in its query: of a TLS key, as RabbitMQ has it, or of an API.
 fn passwords(uri: &str) -> Vec<Range<usize>> {
     let (host, password) = login(uri);
     let mut all = Vec::from_iter(password);
     let mut at = uri[host..].find('?').map_or(uri.len(), |it| host + it + 1);
     for option in uri[at..].split('&') {
-        if let Some(text) = option.strip_prefix("password=") {
+        let (name, text) = option.split_once('=').unwrap_or_default();
+        let is_key = || {
+            let name = name.to_ascii_lowercase();
+            SECRET_PARAMETERS.iter().any(|it| name.contains(it)) && !fixed_text(text).is_empty()
+        };
+        if name == "password" || uri.starts_with("http") && is_key() {
             all.push(at + option.len() - text.len()..at + option.len());
         }
         at += option.len() + 1;
@@ -82,9 +113,14 @@ fn with_passwords(uri: &str, mut replace: impl FnMut(usize, &str) -> String) -> 
     result + &uri[end..]
 }
 
+/// A URI as it may be shown.
+pub fn masked_uri(uri: &str) -> String {
+    with_passwords(uri, |_, _| MASK.to_owned())
+}
+
 /// A URI without its passwords and its path. The query stays, because it has the TLS options.
 fn server_of(uri: &str) -> String {
-    let uri = with_passwords(uri, |_, _| MASK.to_owned());
+    let uri = masked_uri(uri);
     let (login, rest) = uri.split_at(login(&uri).0);
     let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
     format!("{login}{}?{query}", address.split('/').next().unwrap_or_default())
@@ -112,11 +148,34 @@ fn aws_recipients(keys: &Table, field: &str, name: &str) -> Vec<String> {
     if all.is_empty() { vec![field.to_owned()] } else { all }
 }
 
+/// Who gets the secret `name` of an HTTP destination. With a client secret, the token endpoint
+/// issues tokens that the API gets, so both count.
+fn http_recipients(keys: &Table, name: &str) -> Vec<String> {
+    let text = |key| keys.get(key).and_then(Value::as_str);
+    let servers = ["dest-uri", "dest-oauth-token-uri"].map(|key| text(key).map(server_of));
+    let others = ["dest-oauth-client-id", "dest-ca-file"].map(text);
+    vec![format!("{} {servers:?} {others:?}", name.to_ascii_lowercase())]
+}
+
 fn replaced_in(value: &Value, field: &str, keys: &Table, replace: Replace<'_>) -> Value {
     let has_uri = field.ends_with("uri")
         || field.ends_with("endpoint")
         || matches!(field, "from" | "management");
     match value {
+        Value::Map(headers) if field == HTTP_HEADERS => {
+            let each = |(name, value): &(String, Value)| match value.as_str() {
+                Some(text) if is_secret_header(name, text) => {
+                    let recipients = http_recipients(keys, &format!("header {name}"));
+                    (name.clone(), Value::String(replace(Secret { field, text, recipients })))
+                }
+                _ => (name.clone(), value.clone()),
+            };
+            Value::Map(Table(headers.0.iter().map(each).collect()))
+        }
+        Value::String(text) if matches!(field, CLIENT_SECRET | HTTP_HEADERS) && is_secret(text) => {
+            let recipients = http_recipients(keys, field);
+            Value::String(replace(Secret { field, text, recipients }))
+        }
         Value::Map(table) => {
             let each = |(name, value): &(String, Value)| {
                 (name.clone(), replaced_in(value, name, table, replace))
@@ -154,6 +213,11 @@ pub(super) fn all(definition: &Value) -> Vec<(String, String, Vec<String>)> {
         String::new()
     });
     all
+}
+
+/// The secrets that are written in a definition.
+pub fn texts(definition: &Value) -> Vec<String> {
+    all(definition).into_iter().map(|(_, text, _)| text).collect()
 }
 
 /// A definition as it may be shown.
@@ -216,6 +280,8 @@ mod tests {
             ("amqp://u:${secret.a}@host", "amqp://u:${secret.a}@host"),
             ("amqp://u:@host", "amqp://u:@host"),
             ("amqp://u@host:5672/v", "amqp://u@host:5672/v"),
+            ("https://host/a?v=1&apiKey=k", "https://host/a?v=1&apiKey=********"),
+            ("https://host/a?key=${header.a}", "https://host/a?key=${header.a}"),
             ("arn:aws:sns:eu-west-1:1:t", "arn:aws:sns:eu-west-1:1:t"),
         ] {
             let (plain, hidden) = (definition(&[("uri", uri)]), definition(&[("uri", expected)]));
@@ -239,6 +305,25 @@ mod tests {
         ] {
             assert!(keep(uri).is_err_and(|error| error.contains("'src-uri'")), "{uri}");
         }
+    }
+
+    #[test]
+    fn the_secrets_of_an_api_stay_with_its_servers() {
+        let to_api = |uri: &str, token_uri: &str, secret: &str| {
+            let keys =
+                [("dest-uri", uri), ("dest-oauth-token-uri", token_uri), (CLIENT_SECRET, secret)];
+            let Value::Map(mut keys) = definition(&keys) else { unreachable!("it is a map") };
+            let headers = [("X-Key", secret), ("Accept", "a/b"), ("X-Id", "Bearer ${secret.a}")];
+            keys.0.push((HTTP_HEADERS.to_owned(), definition(&headers)));
+            Value::Map(keys)
+        };
+        let old = to_api("https://api/a", "https://login", "key");
+        assert_eq!(masked(&old), to_api("https://api/a", "https://login", MASK));
+        let keep = |uri, token_uri| completed(&to_api(uri, token_uri, MASK), Some(&old));
+        let kept = to_api("https://api/b", "https://login", "key");
+        assert_eq!(keep("https://api/b", "https://login"), Ok(kept));
+        assert!(keep("https://other/a", "https://login").is_err());
+        assert!(keep("https://api/a", "https://other").is_err());
     }
 
     #[test]

@@ -9,7 +9,9 @@ use isthmus_model::{Table, Value};
 use isthmus_outbound::aws::CredentialSource;
 use serde::Deserialize;
 
-use crate::definition::{Credentials, Definition, EndKinds, Password, Service, Spelling, Uri};
+use crate::definition::{
+    Credentials, Definition, EndKinds, Output, Password, Service, Spelling, Uri,
+};
 use crate::message::matches_any;
 use crate::remote::Trust;
 
@@ -151,9 +153,11 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
             ("" | "src-" | "dest-", "aws", Value::Map(aws)) => {
                 flatten(aws, &format!("{prefix}aws-"), out)
             }
+            ("dest-", "oauth", Value::Map(oauth)) => flatten(oauth, "dest-oauth-", out),
             (
                 "src-" | "dest-",
-                "amqp" | "amqp10" | "mqtt" | "openwire" | "sqs" | "sns" | "kinesis" | "lambda",
+                "amqp" | "amqp10" | "mqtt" | "openwire" | "sqs" | "sns" | "kinesis" | "lambda"
+                | "http",
                 _,
             ) => {
                 add(
@@ -237,6 +241,12 @@ impl Config {
         for service in definition.input.service().into_iter().chain(definition.output.service()) {
             self.allow_service(vhost, trust, service)?;
             allow_files(trust, service.ca_file.is_some())?;
+        }
+        if let Output::Http(api) = &definition.output {
+            allow_files(trust, api.names_files())?;
+            for (password, server) in api.passwords() {
+                self.allow_password(vhost, Some(&password), server)?;
+            }
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub struct Failure {
     /// For operators. It must not hold a secret.
     pub(crate) text: Arc<str>,
     pub(crate) cause: Cause,
+    /// The shortest pause that the other side has asked for.
+    pub(crate) retry_after: Option<Duration>,
 }
 
 impl From<isthmus_tasks::Panic> for Failure {
@@ -53,6 +55,7 @@ impl Failure {
         Failure {
             state,
             cause: Cause::Unknown,
+            retry_after: None,
             text: printable.take(TEXT_MAX).collect::<String>().into(),
         }
     }
@@ -96,7 +99,8 @@ impl Failure {
     /// Says at which end it happened.
     #[must_use]
     pub fn at(&self, end: &str) -> Failure {
-        Failure::new(self.state, format!("{end}: {}", self.text)).caused_by(self.cause)
+        let Failure { text, .. } = Failure::new(self.state, format!("{end}: {}", self.text));
+        Failure { text, ..self.clone() }
     }
 
     /// No queue is bound for `message`.
@@ -289,7 +293,7 @@ pub trait Destination: Send {
     }
 
     /// Another handle, if several batches may be under way at once. The pump sends several only to
-    /// AWS.
+    /// AWS and to HTTP APIs.
     fn share(&self) -> Option<Box<dyn Destination>> {
         None
     }

@@ -1,11 +1,16 @@
 //! The entry point of the fuzz target.
 
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+
 use bytes::BytesMut;
 use hyper::StatusCode;
+use hyper::header::{HeaderValue, RETRY_AFTER};
 use isthmus_amqp091::client::{Decoder, Incoming};
 use isthmus_contract::jms::Kind;
 use isthmus_model::{Encoding, EncodingId, Table, Value};
 use isthmus_openwire::{OpenWireEncoding, client};
+use tokio::time::Instant;
 
 use crate::aws::errors::{Api, Error};
 use crate::aws::inbound::Inbound;
@@ -13,15 +18,21 @@ use crate::aws::kinesis::shapes::RecordsResponse;
 use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
-use crate::definition::Definition;
+use crate::definition::{Definition, Output, needs_newest_format};
 use crate::end::Failure;
+use crate::http;
+use crate::http::oauth::Token;
+use crate::http::request::Secrets;
+use crate::http::response::Answer;
+use crate::message::Message;
 use crate::rabbitmq::forms;
 
-/// Feeds `bytes` to every parser of this crate: as frames, as responses of AWS, and as a definition
-/// with one `key=value` in each line.
+/// Feeds `bytes` to every parser of this crate: as frames, as responses, and as a definition with
+/// one `key=value` in each line, whose last line is a message.
 ///
 /// # Panics
-/// If a parser does, or if frames decode differently when they arrive in pieces.
+/// If a parser does, if frames decode differently when they arrive in pieces, or if a message chooses
+/// the server of its request.
 pub fn parse(bytes: &[u8]) {
     assert_eq!(events(bytes, usize::MAX), events(bytes, 3));
     openwire_frame(bytes);
@@ -45,7 +56,12 @@ pub fn parse(bytes: &[u8]) {
     if let Ok(RecordsResponse { records, .. }) = serde_json::from_slice(bytes) {
         records.into_iter().flat_map(|record| record.unpack(true)).for_each(drop);
     }
-    definition(&String::from_utf8_lossy(bytes)).ok();
+    if let Ok(value) = HeaderValue::from_bytes(bytes) {
+        refusal.headers_mut().insert(RETRY_AFTER, value);
+    }
+    Answer::of(&refusal, &["secret"], UNIX_EPOCH);
+    Token::parse(bytes, Instant::now()).ok();
+    forward(bytes);
 }
 
 /// A moved message is converted in each direction.
@@ -80,10 +96,39 @@ fn openwire_frame(bytes: &[u8]) {
 
 pub(crate) fn definition(lines: &str) -> Result<Definition, String> {
     let pairs = lines.lines().filter_map(|line| line.split_once('='));
-    let table = Table(
-        pairs.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect(),
-    );
-    Config::default().read("/", "name", &Value::Map(table))
+    let value = Value::Map(Table(pairs.map(|(key, text)| (key.to_owned(), value(text))).collect()));
+    needs_newest_format(&value);
+    Config::default().read("/", "name", &value)
+}
+
+/// An object or a list of strings if `text` is one in JSON; otherwise the text.
+fn value(text: &str) -> Value {
+    if let Ok(entries) = serde_json::from_str::<BTreeMap<String, String>>(text) {
+        let entries = entries.into_iter().map(|(name, text)| (name, Value::String(text)));
+        return Value::Map(Table(entries.collect()));
+    }
+    match serde_json::from_str::<Vec<String>>(text) {
+        Ok(items) => Value::List(items.into_iter().map(Value::String).collect()),
+        Err(_) => Value::String(text.to_owned()),
+    }
+}
+
+/// Sends the last line of `bytes`, as a body and as every other value, by the definition before it.
+fn forward(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let Ok(definition) = definition(&text) else { return };
+    let last = text.lines().next_back().unwrap_or_default().to_owned();
+    let mut message = Message { body: last.clone().into(), ..Message::default() };
+    message.set_header("a", Value::String(last.clone()));
+    message.properties.correlation_id = Some(Value::String(last.clone()));
+    (message.properties.reply_to, message.routing_key) = (Some(last.clone()), last);
+    if let Output::Http(api) = &definition.output
+        && let Ok(request) = http::request::build(api, &Secrets::new(), "", &message)
+    {
+        let uri = request.uri();
+        let origin = uri.scheme().zip(uri.authority()).map(|(it, host)| format!("{it}://{host}"));
+        assert_eq!(origin, Some(api.url.server.origin()), "a message has chosen the server");
+    }
 }
 
 fn events(bytes: &[u8], piece_bytes: usize) -> Vec<(u16, Incoming)> {
@@ -117,6 +162,8 @@ mod tests {
         b"src-queue=q\ndest-protocol=lambda\ndest-uri=arn:aws:lambda:eu-west-1:1:function:f:1",
         b"src-protocol=kinesis\nsrc-uri=arn:aws:kinesis:eu-west-1:1:stream/s\nsrc-start=1h\ndest-super-stream=s",
         br#"{"Records":[{"SequenceNumber":"1","Data":"84mawg==","ApproximateArrivalTimestamp":1.5E9}]}"#,
+        b"src-queue=q\ndest-protocol=http\ndest-uri=https://a.example/${header.a}?b=${reply_to}\ndest-headers={\"X-Id\":\"${correlation_id}\"}\n../a",
+        br#"{"access_token":"a","token_type":"Bearer","expires_in":3600}"#,
         br#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#,
         b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
     ];

@@ -5,7 +5,7 @@
 //! settles a message at the source only after the destination has accepted that message.
 //!
 //! Each kind of end implements [`Source`] and [`Destination`]. Built in are `local` (this broker),
-//! `amqp091`, `amqp10`, `mqtt`, `openwire` and `aws`. Sources with shards share `sharded`.
+//! `amqp091`, `amqp10`, `mqtt`, `openwire`, `aws` and `http`. Sources with shards share `sharded`.
 //! `migration` defines and watches the bridges that move queues from another broker.
 //!
 //! Another crate adds a kind by implementing [`EndKind`] and registering it in [`Config::kinds`].
@@ -25,6 +25,7 @@ mod expiry;
 mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
+mod http;
 mod lanes;
 mod link;
 mod local;
@@ -53,7 +54,7 @@ mod wire;
 mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
-pub use definition::{EndKinds, Keys};
+pub use definition::{EndKinds, Keys, needs_newest_format};
 pub use discard::Discard;
 pub use end::{Cause, Destination, Failure, LeaseTerms, Received, Source, Verdict, Window, Work};
 pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};

@@ -14,7 +14,7 @@ use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
-use crate::definition::{Definition, Input, Output, migration};
+use crate::definition::{Definition, Input, Output, migration, needs_newest_format};
 use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
@@ -300,6 +300,9 @@ impl Bridges {
                 }
             },
         };
+        if let Some(what) = needs_newest_format(&plan.value).filter(|_| plan.owner != Owner::File) {
+            self.shared.broker.check_newest_format(&what)?;
+        }
         let cx = self.checked(key, &plan, "").await?;
         // Each move must be able to go back.
         let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);
@@ -450,6 +453,9 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
         return Some(
             entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| entry.show()),
         );
+    }
+    if let Output::Http(api) = &cx.definition.output {
+        return Some(crate::http::request::show(api, &cx.mark, &message));
     }
     if let Output::Kinesis(..) = &cx.definition.output {
         return Some(aws::kinesis::destination::entry(&message));

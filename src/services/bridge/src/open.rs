@@ -8,7 +8,7 @@ use crate::end::{Destination, Failure, Source, Work};
 use crate::extension::EndContext;
 use crate::local::source::retries::WithRetries;
 use crate::migration::tally::Tallied;
-use crate::{amqp10, amqp091, aws, local, mqtt, openwire};
+use crate::{amqp10, amqp091, aws, http, local, mqtt, openwire};
 
 /// Opens the source of a bridge.
 pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Failure> {
@@ -57,6 +57,7 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
             Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max))
         }
         Output::Lambda(service, how) => Box::pin(aws::lambda::open(cx, service, how)),
+        Output::Http(api) => Box::pin(http::open(cx, api)),
         Output::Registered(factory) => factory.open(EndContext(cx)),
     })
     .await

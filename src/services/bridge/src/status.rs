@@ -40,6 +40,9 @@ fn describe(definition: &Definition, end: &str) -> String {
             uri.rsplit(['/', ':']).next().unwrap_or(uri)
         );
     }
+    if field("protocol") == Some("http") {
+        return uri.to_owned();
+    }
     if field("protocol") == Some("lambda") {
         return format!("Lambda {}", uri.split_once(":function:").map_or(uri, |(_, name)| name));
     }

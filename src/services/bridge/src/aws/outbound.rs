@@ -37,10 +37,11 @@ const GROUP_HEADER: &str = "JMSXGroupID";
 /// Gives `message` the group in its header, so that the bridge keeps that group's order. To an SQS
 /// client's standard queue the header is just an attribute.
 pub(crate) fn adopt_group(message: &mut Message, output: &Output) {
-    if let Some(service) = output.service()
-        && message.properties.group_id.is_none()
-        && (service.is_fifo() || message.aws_head().is_none())
-    {
+    let has_groups = match output.service() {
+        Some(service) => service.is_fifo() || message.aws_head().is_none(),
+        None => matches!(output, Output::Http(_)),
+    };
+    if has_groups && message.properties.group_id.is_none() {
         let group = message.properties.headers.get(GROUP_HEADER).and_then(|group| group.as_str());
         message.properties.group_id = group.map(str::to_owned);
     }

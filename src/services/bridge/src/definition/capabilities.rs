@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Input, Output};
+use super::{EventFormat, Input, Output};
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SourceCapabilities {
@@ -50,6 +50,12 @@ pub(crate) struct FunctionLimits {
     /// These two default to the source queue's.
     pub(crate) retry_delay: Option<Duration>,
     pub(crate) receives_max: Option<u32>,
+    /// Whether retries begin after a second, unless the definition sets a delay or a limit.
+    pub(crate) backs_off: bool,
+    /// Whether a server error or throttling concerns all message groups.
+    pub(crate) fails_as_whole: bool,
+    /// What its errors are attributed to.
+    pub(crate) name: &'static str,
 }
 
 impl SourceCapabilities {
@@ -113,13 +119,30 @@ impl DestinationCapabilities {
             Output::Kinesis(..) => Self { batch_max: 500, requests_max: 16, ..Self::AWS },
             Output::Lambda(_, how) => Self {
                 batch_max: how.batch_size,
-                requests_max: how.concurrency,
+                requests_max: how.processing.concurrency,
                 // The duration of a function does not measure the link.
                 uses_uplink: false,
                 function: Some(FunctionLimits {
                     timeout: how.function_timeout,
-                    retry_delay: how.retry_delay,
-                    receives_max: how.receives_max,
+                    retry_delay: how.processing.retry_delay,
+                    receives_max: how.processing.receives_max,
+                    backs_off: how.format == EventFormat::Kinesis,
+                    fails_as_whole: true,
+                    name: "function",
+                }),
+                ..Self::AWS
+            },
+            Output::Http(api) => Self {
+                batch_max: 1,
+                requests_max: api.processing.concurrency,
+                uses_uplink: false,
+                function: Some(FunctionLimits {
+                    timeout: api.timeout,
+                    retry_delay: api.processing.retry_delay,
+                    receives_max: api.processing.receives_max,
+                    backs_off: true,
+                    fails_as_whole: false,
+                    name: "destination",
                 }),
                 ..Self::AWS
             },

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use isthmus_broker::secrets;
 use isthmus_model::{Table, Value};
 
 /// Keys that RabbitMQ once spelt without their end.
@@ -45,6 +46,7 @@ impl<'t> Keys<'t> {
             Spelling::Parameter => key.to_owned(),
             Spelling::File => {
                 let key = key.replace("src-", "from.").replace("dest-", "to.");
+                let key = key.replace("oauth-", "oauth.");
                 key.replace("aws-", "aws.").replace("exchange-key", "key").replace('-', "_")
             }
         }
@@ -66,6 +68,17 @@ impl<'t> Keys<'t> {
     /// The value of `key`. Tools write an empty text for what is not set.
     pub fn get(&self, key: &str) -> Option<&'t Value> {
         self.raw(key).filter(|value| value.as_str() != Some(""))
+    }
+
+    /// Whether `key` has a value that its author has chosen.
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|value| !is_unset(value))
+    }
+
+    /// The secrets that are written in the values of `keys`.
+    pub(super) fn secrets(&self, keys: &[&str]) -> Vec<String> {
+        let entry = |key: &&str| Some((key.to_string(), self.get(key)?.clone()));
+        secrets::texts(&Value::Map(Table(keys.iter().filter_map(entry).collect())))
     }
 
     /// A string.
@@ -166,7 +179,7 @@ impl<'t> Keys<'t> {
 }
 
 /// Whether `value` is what tools write for a field that their user has left out.
-fn is_unset(value: &Value) -> bool {
+pub(super) fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),

@@ -88,6 +88,11 @@ impl Default for EndKinds {
                 |reader| Err(reader.keys.error("src-protocol", "Lambda cannot be a source")),
                 |reader, input, _| reader.lambda_destination(input),
             ),
+            Kind::new(
+                "http",
+                |reader| Err(reader.keys.error("src-protocol", "HTTP cannot be a source")),
+                |reader, input, changes| reader.http_destination(input, changes),
+            ),
         ])
     }
 }

@@ -77,14 +77,30 @@ pub(crate) struct Invoking {
     pub(crate) format: EventFormat,
     pub(crate) batch_size: usize,
     pub(crate) batching_window: Duration,
-    pub(crate) concurrency: usize,
     pub(crate) function_timeout: Duration,
     pub(crate) reports: Reports,
+    pub(crate) processing: Processing,
+    /// How a message becomes one of SQS.
+    pub(crate) sending: Sending,
+}
+
+/// The keys of every destination that processes messages instead of storing them.
+#[derive(Clone, Copy)]
+pub(crate) struct Processing {
+    pub(crate) concurrency: usize,
     /// These two default to the source queue's.
     pub(crate) retry_delay: Option<Duration>,
     pub(crate) receives_max: Option<u32>,
-    /// How a message becomes one of SQS.
-    pub(crate) sending: Sending,
+}
+
+impl Processing {
+    pub(super) fn read(keys: &Keys<'_>) -> Result<Processing, String> {
+        Ok(Processing {
+            concurrency: keys.number("dest-max-concurrency", 1..=1_000)?.unwrap_or(10) as usize,
+            retry_delay: keys.number("dest-retry-delay", 0..=43_200)?.map(Duration::from_secs),
+            receives_max: read_receives_max(keys)?,
+        })
+    }
 }
 
 /// As with AWS's `MaximumRetryAttempts`, -1 means no limit.
@@ -106,15 +122,13 @@ impl Invoking {
             format: keys.word(EVENT_FORMAT, &formats)?.unwrap_or(EventFormat::Sqs),
             batch_size: keys.number("dest-batch-size", 1..=10_000)?.unwrap_or(10) as usize,
             batching_window: seconds("dest-batching-window", 0..=300)?.unwrap_or_default(),
-            concurrency: keys.number("dest-max-concurrency", 1..=1_000)?.unwrap_or(10) as usize,
             function_timeout: function_timeout.unwrap_or(FUNCTION_TIMEOUT),
             reports: match keys.get(REPORTS) {
                 None => Reports::IfPresent,
                 Some(_) if keys.flag(REPORTS)? => Reports::Always,
                 Some(_) => Reports::Never,
             },
-            retry_delay: seconds("dest-retry-delay", 0..=43_200)?,
-            receives_max: read_receives_max(keys)?,
+            processing: Processing::read(keys)?,
             sending: Sending::read(&Keys::new(&Table::default(), Spelling::Parameter), service)?,
         })
     }
@@ -130,7 +144,8 @@ impl Invoking {
 
     /// The prefetch count: what is `given`, or enough to have the next batch of each invocation ready.
     pub(super) fn prefetch(&self, given: Option<u16>, is_leased: bool) -> Result<u16, String> {
-        let usual = u16::try_from(2 * self.batch_size * self.concurrency).unwrap_or(u16::MAX);
+        let usual =
+            u16::try_from(2 * self.batch_size * self.processing.concurrency).unwrap_or(u16::MAX);
         match given {
             Some(count) if usize::from(count) < self.batch_size => {
                 Err(format!("must be at least the batch size, {}", self.batch_size))

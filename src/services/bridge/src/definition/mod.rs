@@ -6,10 +6,12 @@ mod capabilities;
 mod environment;
 mod field_path;
 mod fields;
+pub(crate) mod http;
 mod keys;
 mod kinds;
 mod lambda;
 pub(crate) mod migration;
+mod newest;
 pub(crate) mod openwire;
 mod read;
 mod sharded;
@@ -35,6 +37,7 @@ pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::{EventFormat, Invoking, Reports};
 use self::migration::Migration;
+pub use self::newest::needs_newest_format;
 pub(crate) use self::openwire::JmsSource;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
@@ -110,6 +113,7 @@ pub(crate) enum Output {
     /// With the size limit of a record, if the definition sets one.
     Kinesis(Box<Service>, Option<u64>),
     Lambda(Box<Service>, Invoking),
+    Http(Box<http::Api>),
     /// Of a kind that another crate has added.
     Registered(Box<dyn DestinationFactory>),
 }

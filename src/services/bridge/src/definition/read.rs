@@ -64,7 +64,7 @@ pub(super) struct Reader<'t> {
     pub(super) keys: Keys<'t>,
     vhost: &'t str,
     name: &'t str,
-    shown: Vec<(String, String)>,
+    pub(super) shown: Vec<(String, String)>,
 }
 
 impl Definition {
@@ -145,7 +145,7 @@ impl Reader<'_> {
             {
                 0
             }
-            (_, Output::Kinesis(..) | Output::Lambda(..)) => 0,
+            (_, Output::Kinesis(..) | Output::Lambda(..) | Output::Http(_)) => 0,
             _ => 16,
         };
         let policies = [
@@ -221,6 +221,7 @@ impl Reader<'_> {
             Output::Lambda(_, how) => {
                 how.prefetch(given, can_lease).map_err(|problem| self.keys.error(KEY, problem))
             }
+            Output::Http(api) => Ok(given.unwrap_or(api.usual_prefetch)),
             _ => Ok(given.unwrap_or(1000)),
         }
     }
@@ -230,6 +231,9 @@ impl Reader<'_> {
         let order = self.keys.word("order", &orders)?;
         if let Output::Lambda(_, how) = output {
             return Ok((order.unwrap_or(Invoking::usual_order(input)), how.batching_window));
+        }
+        if let Output::Http(api) = output {
+            return Ok((order.unwrap_or(api.usual_order), Duration::ZERO));
         }
         let Some(service) = output.service() else {
             let strict = order.filter(|order| *order == Order::Strict);

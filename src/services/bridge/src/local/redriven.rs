@@ -116,6 +116,7 @@ fn has_fixed_destination(Definition { output, changes, .. }: &Definition) -> boo
     let has_fixed_key = changes.routing_key.as_ref().is_some_and(|key| key.constant().is_some());
     match output {
         Output::Aws(..) | Output::Kinesis(..) | Output::Lambda(..) | Output::Amqp10(..) => true,
+        Output::Http(api) => !api.uses_source_address(),
         Output::Mqtt(_) => has_fixed_key,
         _ => has_fixed_key && changes.fixed_exchange().is_some(),
     }

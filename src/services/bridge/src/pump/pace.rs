@@ -143,6 +143,7 @@ impl Pace {
                 (self.requests, self.was_throttled) = (self.requests.div_ceil(2), true);
             }
         }
+        self.resume_at = self.resume_at.max(now + failure.retry_after.unwrap_or_default());
         // A full queue is probed with one message, not with the whole window.
         if self.shrinks_batches {
             self.batch = 1;

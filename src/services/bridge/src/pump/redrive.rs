@@ -1,4 +1,5 @@
-//! Messages that a function has failed: they are retried after a delay, until a limit if there is one.
+//! Messages that a function or an HTTP API has failed: they are retried after a delay, until a limit
+//! if there is one.
 //!
 //! If the source lends its messages, they go back to it, so that their count is durable and they
 //! take no room here. Otherwise the pump keeps them, and keeps their groups closed.
@@ -24,7 +25,7 @@ const UNLIMITED: u32 = u32::MAX;
 /// Without a limit, one in this many attempts is a batch of its own.
 const ALONE_EVERY: u32 = 5;
 
-/// Messages that the pump keeps until a time, oldest first, with the lanes that wait for them.
+/// Messages that the pump keeps until a time, earliest first, with the lanes that wait for them.
 pub(super) type Delayed = VecDeque<(Instant, Closed, Vec<Message>)>;
 
 #[derive(Clone, Copy)]
@@ -37,6 +38,8 @@ pub(super) struct Policy {
     gives_back: bool,
     /// Whether the source queue moves them to its own dead-letter queue.
     source_dead_letters: bool,
+    /// What errors are attributed to.
+    name: &'static str,
 }
 
 impl Pump<'_> {
@@ -55,12 +58,11 @@ impl Pump<'_> {
         let own = function.receives_max.unwrap_or(UNLIMITED);
         Some(Policy {
             delay: function.retry_delay.or(terms.visibility).unwrap_or(DELAY),
-            backs_off: definition.sends_kinesis_events()
-                && function.retry_delay.is_none()
-                && own == UNLIMITED,
+            backs_off: function.backs_off && function.retry_delay.is_none() && own == UNLIMITED,
             receives_max: own.min(limit),
             gives_back,
             source_dead_letters: gives_back && has_redrive && own >= limit,
+            name: function.name,
         })
     }
 
@@ -87,7 +89,7 @@ impl Pump<'_> {
                 backoff(Duration::from_secs(1), attempts.saturating_sub(1), policy.delay);
         }
         let error = Failure::temporary(&failed[0].1);
-        self.cx.meter.note_error(error.at("function"), false, policy.delay);
+        self.cx.meter.note_error(error.at(policy.name), false, policy.delay);
         for (mut message, reason) in failed {
             let attempts = message.receive_count() - 1;
             if attempts >= policy.receives_max && !policy.source_dead_letters {
@@ -101,7 +103,9 @@ impl Pump<'_> {
         if policy.gives_back {
             self.give_back(&retried, policy);
         } else if !retried.is_empty() {
-            self.delayed.push_back((now + policy.delay, self.lanes.close(&retried), retried));
+            let due_at = now + policy.delay;
+            let place = self.delayed.partition_point(|(at, ..)| *at <= due_at);
+            self.delayed.insert(place, (due_at, self.lanes.close(&retried), retried));
         }
     }
 

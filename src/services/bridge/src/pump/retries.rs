@@ -41,6 +41,8 @@ struct Record {
 /// Messages whose pause ends at the same time.
 struct Waiting {
     due_at: Instant,
+    /// The destination has asked for a pause until then.
+    earliest_at: Instant,
     expires_at: Option<Instant>,
     lanes: usize,
     closed: Closed,
@@ -85,7 +87,7 @@ impl Retries {
         self.accepted_at = Some(now);
         // What blocked it has probably ended for the others too.
         if self.blocked.contains(&tag) && !self.waiting.is_empty() {
-            self.waiting.iter_mut().for_each(|each| each.due_at = now);
+            self.waiting.iter_mut().for_each(|each| each.due_at = each.earliest_at.max(now));
             self.wake_at = Some(now);
         }
         self.forget(tag);
@@ -132,11 +134,20 @@ impl Pump<'_> {
         for (failures, (lanes, mut messages)) in sets {
             let failure = &self.retries.records[&messages[0].receipt.tag].failure;
             let mut backoff = Backoff { failures: failures - 1 };
-            let due_at = now + backoff.pause(self.cx.env(), failure, Some(backoff::FIRST));
+            let pause = backoff.pause(self.cx.env(), failure, Some(backoff::FIRST));
+            let earliest_at = now + failure.retry_after.unwrap_or_default();
+            let due_at = earliest_at.max(now + pause);
             let expires_at = messages.iter().filter_map(|each| each.expiry.deadline).min();
             messages.sort_by_key(|each| each.receipt.tag);
             let closed = self.lanes.close(&messages);
-            self.retries.waiting.push(Waiting { due_at, expires_at, lanes, closed, messages });
+            self.retries.waiting.push(Waiting {
+                due_at,
+                earliest_at,
+                expires_at,
+                lanes,
+                closed,
+                messages,
+            });
             let wake_at = due_at.min(now + STEP_MAX);
             self.retries.wake_at = Some(self.retries.wake_at.map_or(wake_at, |at| at.min(wake_at)));
         }

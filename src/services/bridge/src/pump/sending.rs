@@ -170,7 +170,8 @@ impl Pump<'_> {
     fn record_setbacks(&mut self, sent: &Sent, now: Instant) -> Setbacks {
         let (mut setbacks, mut outcome) = (Setbacks::default(), Outcome::default());
         // A connection fails as a whole, and so does Lambda.
-        if sent.destination.share().is_none() || self.cx.definition.destination.function.is_some() {
+        let function = self.cx.definition.destination.function;
+        if sent.destination.share().is_none() || function.is_some_and(|it| it.fails_as_whole) {
             return setbacks;
         }
         let mut are_overtaken = true;
@@ -187,7 +188,7 @@ impl Pump<'_> {
             } else if matches!(verdict, Verdict::Accepted | Verdict::Known) {
                 self.retries.accept(tag, now);
                 outcome.accepted += bytes;
-            } else if matches!(verdict, Verdict::Rejected(_)) {
+            } else if matches!(verdict, Verdict::Rejected(_) | Verdict::Failed(_)) {
                 self.retries.forget(tag);
             }
         }
