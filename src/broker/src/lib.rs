@@ -19,6 +19,7 @@ mod activemq;
 mod backup;
 mod barrier;
 mod blocking;
+mod bridge_format;
 mod broker;
 mod changes;
 mod checkpointer;

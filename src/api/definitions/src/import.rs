@@ -4,14 +4,28 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_broker::Broker;
 use isthmus_contract::ManageOp;
-use isthmus_model::{SettingKind, Table};
+use isthmus_model::{CommandError, SettingKind, Table};
 
 use crate::check::{Existing, check};
 use crate::definitions::blocking;
+use crate::left_out::refused;
+use crate::objects::parameter::{BRIDGE_COMPONENT, VALUE};
 use crate::ownership::Orphans;
 use crate::plan::{Change, Job, Stage};
 use crate::{Definitions, Document, Error, LeftOut, Notice, Plan, apply, aws};
+
+fn check_bridge_format(broker: &Broker, change: &Change) -> Result<(), CommandError> {
+    match change {
+        Change::Manage(ManageOp::Set { key, value: Some(table) })
+            if matches!(key.component_and_name(), Some((BRIDGE_COMPONENT, _))) =>
+        {
+            table.get(VALUE).map_or(Ok(()), |value| broker.check_bridge_format(value))
+        }
+        _ => Ok(()),
+    }
+}
 
 impl Definitions {
     /// Checks `document` against the broker, and changes nothing. With `vhost`, all objects go to
@@ -41,6 +55,13 @@ impl Definitions {
                     *table = broker.open_secrets(key, table);
                 }
                 let mut plan = check(document, vhost.as_deref(), existing);
+                for stage in &mut plan.settings {
+                    stage.retain(|job| {
+                        let error = check_bridge_format(&broker, &job.change).err();
+                        let entry = error.map(|error| refused(job.section, &job.entry, &error));
+                        entry.map(|entry| plan.left_out.push(entry)).is_none()
+                    });
+                }
                 for job in plan.settings.iter_mut().flatten() {
                     if let Change::Manage(ManageOp::Set { key, value: Some(table) }) =
                         &mut job.change

@@ -18,7 +18,7 @@ use crate::aws::kinesis::shapes::RecordsResponse;
 use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
-use crate::definition::{Definition, Output, needs_newest_format};
+use crate::definition::{Definition, Output};
 use crate::end::Failure;
 use crate::http;
 use crate::http::oauth::Token;
@@ -97,7 +97,6 @@ fn openwire_frame(bytes: &[u8]) {
 pub(crate) fn definition(lines: &str) -> Result<Definition, String> {
     let pairs = lines.lines().filter_map(|line| line.split_once('='));
     let value = Value::Map(Table(pairs.map(|(key, text)| (key.to_owned(), value(text))).collect()));
-    needs_newest_format(&value);
     Config::default().read("/", "name", &value)
 }
 

@@ -54,7 +54,7 @@ mod wire;
 mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
-pub use definition::{EndKinds, Keys, needs_newest_format};
+pub use definition::{EndKinds, Keys};
 pub use discard::Discard;
 pub use end::{Cause, Destination, Failure, LeaseTerms, Received, Source, Verdict, Window, Work};
 pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};

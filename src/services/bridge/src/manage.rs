@@ -14,7 +14,7 @@ use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
-use crate::definition::{Definition, Input, Output, migration, needs_newest_format};
+use crate::definition::{Definition, Input, Output, migration};
 use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
@@ -300,8 +300,9 @@ impl Bridges {
                 }
             },
         };
-        if let Some(what) = needs_newest_format(&plan.value).filter(|_| plan.owner != Owner::File) {
-            self.shared.broker.check_newest_format(&what)?;
+        // Each node has its own configuration file.
+        if plan.owner != Owner::File {
+            self.shared.broker.check_bridge_format(&plan.value)?;
         }
         let cx = self.checked(key, &plan, "").await?;
         // Each move must be able to go back.

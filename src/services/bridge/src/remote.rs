@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Entering, Limits, Unrestricted, User};
-use isthmus_outbound::{Connector, Network, Stream, Tls};
+use isthmus_outbound::{Connector, Network, Stream, Tls, isolation};
 
 pub use crate::amqp091::calls::Calls;
 pub use crate::amqp091::connection::{Connection as AmqpConnection, closing_failure};
@@ -18,9 +18,6 @@ use crate::end::Failure;
 pub use crate::message::OVERSIZED_BYTES_MAX;
 pub use crate::uplink::{Echoes, Uplink};
 pub use crate::wire::Wire;
-
-/// EC2's instance metadata over IPv6 is in this /32.
-const EC2_NETWORK: [u16; 2] = [0xfd00, 0xec2];
 
 /// How far the author of a bridge or an upstream is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,14 +52,14 @@ impl Trust {
 }
 
 fn is_machine_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(v4) => v4.is_loopback() || v4.is_link_local() || v4.octets()[0] == 0,
-        IpAddr::V6(v6) => {
-            [Ipv6Addr::LOCALHOST, Ipv6Addr::UNSPECIFIED].contains(&v6)
-                || v6.is_unicast_link_local()
-                || v6.segments().starts_with(&EC2_NETWORK)
+    isolation::is_metadata(address)
+        || match address.to_canonical() {
+            IpAddr::V4(v4) => v4.is_loopback() || v4.is_link_local() || v4.octets()[0] == 0,
+            IpAddr::V6(v6) => {
+                [Ipv6Addr::LOCALHOST, Ipv6Addr::UNSPECIFIED].contains(&v6)
+                    || v6.is_unicast_link_local()
+            }
         }
-    }
 }
 
 /// The broker as a user, who may do everything.
@@ -206,6 +203,7 @@ mod tests {
         let is_local = |text: &str| is_machine_local(text.parse().expect("an address"));
         let local = "127.9.9.9 0.0.0.0 169.254.1.1 ::1 :: ::ffff:127.0.0.1 fe80::1 fd00:ec2::1";
         assert!(local.split(' ').all(is_local));
+        assert!(is_local("100.100.100.200"));
         assert!(!["10.0.0.1", "192.0.2.1", "2001:db8::1", "fd00::1"].into_iter().any(is_local));
     }
 }

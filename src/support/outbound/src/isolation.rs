@@ -37,7 +37,8 @@ pub fn check(address: IpAddr) -> Result<(), String> {
     Ok(())
 }
 
-fn is_metadata(address: IpAddr) -> bool {
+/// Whether a cloud's metadata service may have `address`.
+pub fn is_metadata(address: IpAddr) -> bool {
     match unwrapped(address) {
         IpAddr::V4(PODMAN_HOST) => false,
         // Link-local, Alibaba, Azure's host agent, and Oracle.

@@ -16,8 +16,21 @@ const hidden = (text) => text === '' || isReference(text) ? text : MASK
 /** A user and a password, also without a scheme or escapes; but not a port, with an `@` in the query. */
 const LOGIN = /^((?:[^:/]*:\/\/|(?![^:/]*:\/\/))[^:/[]*:)(?!\d+[/?])([^?]*|.*)@/s
 
+/** A template without its variables and references. @param {string} template */
+const fixedText = (template) => template.replace(/\$\{[^}]*\}/g, '')
+
+const SECRET_PARAMETER = /([?&][^=&]*(?:auth|code|credential|key|pass|secret|sig|token)[^=&]*=)([^&]*)/gi
+const PUBLIC_HEADER = /^(accept|accept-language|content-encoding|content-type|prefer|user-agent)$/i
+
+/** @param {[string, unknown]} header */
+function headerWithoutSecret([name, value]) {
+  const isShown = PUBLIC_HEADER.test(name) || /^(|basic|bearer|token)$/i.test(fixedText(String(value)).trim())
+  return [name, isShown ? value : MASK]
+}
+
 /** @param {string} uri */
 const uriWithoutSecrets = (uri) => uri
+  .replace(SECRET_PARAMETER, (whole, name, value) => uri.startsWith('http') && fixedText(value) ? name + MASK : whole)
   .replace(/([?&]password=)([^&]*)/g, (_, name, password) => name + hidden(password))
   .replace(LOGIN, (_, user, password) => `${user}${hidden(password)}@`)
 
@@ -27,7 +40,10 @@ function replacer(key, value) {
     const each = (/** @type {unknown} */ uri) => typeof uri === 'string' ? uriWithoutSecrets(uri) : uri
     return Array.isArray(value) ? value.map(each) : each(value)
   }
-  return typeof value === 'string' && /(secret-access-key|session-token)$/.test(key) ? hidden(value) : value
+  if (key === 'dest-headers' && value && typeof value === 'object') {
+    return Object.fromEntries(Object.entries(value).map(headerWithoutSecret))
+  }
+  return typeof value === 'string' && /(client-secret|secret-access-key|session-token)$/.test(key) ? hidden(value) : value
 }
 
 /** A definition or a request with asterisks for its secrets. @template T @param {T} value @returns {T} */

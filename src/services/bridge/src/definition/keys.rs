@@ -179,7 +179,7 @@ impl<'t> Keys<'t> {
 }
 
 /// Whether `value` is what tools write for a field that their user has left out.
-pub(super) fn is_unset(value: &Value) -> bool {
+fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),

@@ -24,7 +24,7 @@ const HIDDEN_BYTES_MIN: usize = 4;
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// Up to this many different messages that fail in a row are no outage.
+/// Up to this many different messages that are refused in a row are no sign of a wrong URL.
 const FEW: usize = 3;
 
 /// How often a message must get an ambiguous refusal before it is dead-lettered.
@@ -107,7 +107,7 @@ pub(crate) struct Judge {
     has_accepted: bool,
     /// When the newest accepted request began.
     worked_at: Option<Instant>,
-    /// The tags of the messages that have failed since then, up to one more than [`FEW`].
+    /// The tags of the messages that were refused since then, up to one more than [`FEW`].
     streak: HashSet<u64>,
     /// By their tags.
     records: HashMap<u64, Record>,
@@ -155,12 +155,7 @@ impl Judge {
             300..=399 | 402..=406 | 409 | 410 | 415 | 423 | 426 | 500.. if asks_to_wait => {
                 waits(State::Retrying)
             }
-            409 | 423 | 500.. => {
-                if self.is_one_of_few(tag) || is_singled_out {
-                    return (Verdict::Failed(answer.text.clone()), Ok(()));
-                }
-                (Verdict::InDoubt, Err(answer.failure(State::Retrying)))
-            }
+            409 | 423 | 500.. => return (Verdict::Failed(answer.text.clone()), Ok(())),
             ..=399 | 402..=406 | 410 | 415 | 426 => {
                 // Without other traffic, an unknown resource would otherwise block its group forever.
                 let is_unknown =
@@ -184,7 +179,7 @@ impl Judge {
         outcome
     }
 
-    /// Counts a failed message. Returns whether few have failed since the last success.
+    /// Counts a refused message. Returns whether few were refused since the last success.
     fn is_one_of_few(&mut self, tag: u64) -> bool {
         if self.streak.len() <= FEW {
             self.streak.insert(tag);

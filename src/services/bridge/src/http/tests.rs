@@ -130,7 +130,7 @@ async fn an_ambiguous_status_blames_a_message_only_if_another_is_accepted() {
     {
         assert_eq!(blamed(&mut Judge::new(Vec::new(), has_accepted), 0..1, status), expected);
     }
-    assert_eq!(blamed(&mut Judge::new(Vec::new(), true), 0..20, 500), 3);
+    assert_eq!(blamed(&mut Judge::new(Vec::new(), true), 0..20, 500), 20);
     assert_eq!(blamed(&mut Judge::new(vec![404], false), 0..20, 404), 20);
 }
 

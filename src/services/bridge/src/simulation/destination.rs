@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_test_simulation::virtual_time;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::api;
 use super::scenario::{Content, DestinationKind, Fault, Publish, Scenario};
 use super::world::{Number, State, World, number_of};
 use crate::end::{Cause, Destination, Failure, Verdict, Work};
+use crate::http::response::{Attempt, Judge};
 use crate::message::Message;
 use crate::meter::State as Shown;
 
@@ -189,17 +192,19 @@ impl Drop for Request<'_> {
 }
 
 #[derive(Clone)]
-pub(super) struct MemoryDestination(Arc<World>);
+pub(super) struct MemoryDestination(Arc<World>, Arc<Mutex<Judge>>);
 
 impl MemoryDestination {
     pub(super) async fn open(world: Arc<World>) -> Result<MemoryDestination, Failure> {
         sleep(world.latency()).await;
-        // Opening a function sends no request.
-        let connects = world.scenario.destination != DestinationKind::Function;
+        // Opening a function or an API sends no request.
+        let connects = !world.scenario.processes();
         let faults = [Fault::Unreachable, Fault::CredentialsRejected];
         match faults.into_iter().find(|fault| connects && world.has_fault(*fault)) {
             Some(fault) => Err(access_failure(fault)),
-            None => Ok(MemoryDestination(world)),
+            None => {
+                Ok(MemoryDestination(world, Arc::new(Mutex::new(Judge::new(Vec::new(), false)))))
+            }
         }
     }
 
@@ -207,12 +212,17 @@ impl MemoryDestination {
         self.0.scenario.destination == DestinationKind::Broker
     }
 
-    fn process(&self, batch: &[Message]) -> Reply {
+    fn process(&self, batch: &[Message], attempt: Attempt) -> Reply {
         let (scenario, state) = (&self.0.scenario, &mut *self.0.lock());
         let numbers = batch.iter().map(|message| number_of(&message.body));
-        let entries = numbers.map(|number| (number, state.oracle.publish(number))).collect();
-        let faults = scenario.faults_at(virtual_time()).collect();
-        let reply = Server { scenario, state, faults, batch: entries }.reply();
+        let entries: Vec<_> =
+            numbers.map(|number| (number, state.oracle.publish(number))).collect();
+        let faults: Vec<_> = scenario.faults_at(virtual_time()).collect();
+        let reply = if scenario.destination == DestinationKind::Api {
+            api::reply(&mut state.rng, &faults, entries[0].1, &mut self.1.lock(), attempt)
+        } else {
+            Server { scenario, state, faults, batch: entries }.reply()
+        };
         state.oracle.processed(batch, &reply);
         reply
     }
@@ -223,6 +233,7 @@ impl Destination for MemoryDestination {
         Box::pin(async move {
             let (world, began) = (&*self.0, virtual_time());
             world.lock().oracle.sent(batch);
+            let attempt = self.1.lock().begin(batch[0].receipt.tag);
             let mut request = Request { world, batch, is_answered: false };
             sleep(world.latency()).await;
             while world.has_fault(Fault::Stalls)
@@ -230,7 +241,7 @@ impl Destination for MemoryDestination {
             {
                 sleep(Duration::from_millis(500)).await;
             }
-            let mut reply = self.process(batch);
+            let mut reply = self.process(batch, attempt);
             sleep(world.latency()).await;
             world.lock().oracle.answered(batch, &reply);
             request.is_answered = true;

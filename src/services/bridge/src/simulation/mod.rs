@@ -4,6 +4,7 @@
 //! ones. A seed determines the `scenario`, and the `oracle` checks the delivery contract.
 //! `ISTHMUS_SEED=N` repeats a seed, and prints its events.
 
+mod api;
 mod destination;
 mod observed;
 mod oracle;

@@ -34,6 +34,8 @@ pub(super) enum DestinationKind {
     Sqs,
     Kinesis,
     Function,
+    /// It has the settings of a function with batches of one.
+    Api,
 }
 
 /// How the ends treat a message.
@@ -85,6 +87,8 @@ pub(super) enum Fault {
     Disconnects(u64),
     Stalls,
     FunctionFails(u64),
+    /// An API answers every request with this status.
+    Answers(u16),
     SourceUnreachable,
     DeadLettersUnavailable,
 }
@@ -151,7 +155,7 @@ impl Scenario {
             source,
             destination,
             function: Function {
-                batch_size: 10,
+                batch_size: if destination == DestinationKind::Api { 1 } else { 10 },
                 concurrency: 10,
                 reports_failures: false,
                 gets_kinesis_events: is_stream && destination == DestinationKind::Function,
@@ -199,12 +203,14 @@ impl Scenario {
             1 => Goal::Backlog(None),
             _ => Goal::Never,
         };
-        if self.destination != DestinationKind::Function {
+        if !self.processes() {
             return;
         }
         let is_leased = matches!(self.source, SourceKind::Leased { .. });
         self.function = Function {
-            batch_size: pick(rng, &[1, 4, 10]).min(self.prefetch.into()),
+            batch_size: pick(rng, &[1, 4, 10])
+                .min(self.prefetch.into())
+                .min(self.function.batch_size),
             concurrency: pick(rng, &[1, 3, 10]),
             reports_failures: rng.chance(60),
             gets_kinesis_events: self.function.gets_kinesis_events && rng.chance(70),
@@ -236,6 +242,11 @@ impl Scenario {
             ];
             let own = match self.destination {
                 DestinationKind::Function => [Fault::FunctionFails(percent); 3],
+                DestinationKind::Api => [
+                    Fault::ThrottlesEntries(percent),
+                    Fault::FunctionFails(percent),
+                    Fault::FailsGroup { group: 0 },
+                ],
                 _ => [
                     Fault::ThrottlesEntries(percent),
                     Fault::FailsEntries(percent),
@@ -245,6 +256,11 @@ impl Scenario {
             let start = if rng.chance(20) { Duration::ZERO } else { busy_time(rng) };
             let length = Duration::from_millis(pick(rng, &[300, 3_000, 12_000, 40_000]));
             self.faults.push((start..start + length, pick(rng, &[&faults[..], &own].concat())));
+        }
+        // Only once: a message that is refused before and after a success is dead-lettered.
+        if self.destination == DestinationKind::Api && rng.chance(30) {
+            let (start, status) = (busy_time(rng), pick(rng, &[301, 403, 405]));
+            self.faults.push((start..start + Duration::from_secs(20), Fault::Answers(status)));
         }
         let kinds =
             [Interruption::PlannedStop, Interruption::Crash, Interruption::SourceDisconnects];
@@ -261,10 +277,12 @@ impl Scenario {
         odd.push(Content::SpoilsBatch);
         // Such a message is found only if later ones can get past it.
         let is_one_shard = self.function.gets_kinesis_events && self.lane(0) == self.lane(1);
-        if self.prefetch == 1_000 && self.goal == Goal::Never && !is_one_shard {
+        // An API that closes the connection is never taken to refuse a message.
+        let isolates = self.destination != DestinationKind::Api;
+        if self.prefetch == 1_000 && self.goal == Goal::Never && !is_one_shard && isolates {
             odd.extend([Content::Disconnects; 2]);
         }
-        if self.destination == DestinationKind::Function && self.attempts_max().is_some() {
+        if self.processes() && self.attempts_max().is_some() {
             odd.extend([Content::FailsFunction; 5]);
         }
         let (odd, odd_percent) = ([pick(rng, &odd), pick(rng, &odd)], pick(rng, &[0, 3, 10]));
@@ -320,6 +338,11 @@ impl Scenario {
         }
     }
 
+    /// Whether the destination processes messages, and can fail them.
+    pub(super) fn processes(&self) -> bool {
+        matches!(self.destination, DestinationKind::Function | DestinationKind::Api)
+    }
+
     /// When the last fault ends.
     pub(super) fn calm_at(&self) -> Duration {
         let ends = self.faults.iter().map(|(time, _)| time.end);
@@ -370,22 +393,25 @@ impl Scenario {
             DestinationKind::Sqs => ("sqs", "http://127.0.0.1:2/1/out"),
             DestinationKind::Kinesis => ("kinesis", "arn:aws:kinesis:eu-west-1:1:stream/out"),
             DestinationKind::Function => ("lambda", "arn:aws:lambda:eu-west-1:1:function:out"),
+            DestinationKind::Api => ("http", "http://127.0.0.1:2/out/${group}"),
         };
         set("dest-protocol", &protocol);
         set("dest-uri", &uri);
         if self.destination == DestinationKind::Broker {
             set("dest-queue", &"out");
-        } else {
+        } else if self.destination != DestinationKind::Api {
             set("aws-endpoint", &"http://127.0.0.1:2");
             set("aws-region", &"eu-west-1");
             set("aws-access-key-id", &"id");
             set("aws-secret-access-key", &"secret");
         }
+        let function = self.function;
         if self.destination == DestinationKind::Function {
-            let function = self.function;
             set("dest-batch-size", &function.batch_size);
-            set("dest-max-concurrency", &function.concurrency);
             set("dest-event-format", &if function.gets_kinesis_events { "kinesis" } else { "sqs" });
+        }
+        if self.processes() {
+            set("dest-max-concurrency", &function.concurrency);
             function.retry_delay_s.inspect(|seconds| set("dest-retry-delay", seconds));
             function.receives_max.inspect(|max| set("dest-max-receive-count", max));
         }

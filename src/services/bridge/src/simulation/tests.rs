@@ -6,7 +6,7 @@ use isthmus_test_support::seeds::seeds;
 
 use super::oracle::Oracle;
 use super::run::run;
-use super::scenario::DestinationKind::{self, Broker, Function, Kinesis, Sqs};
+use super::scenario::DestinationKind::{self, Api, Broker, Function, Kinesis, Sqs};
 use super::scenario::SourceKind::{self, Leased, Local, Remote, Stream};
 use super::scenario::{Content, Fault, Interruption, Scenario};
 use crate::definition::Order;
@@ -77,6 +77,48 @@ fn random_stream_to_broker_or_aws() {
 #[test]
 fn random_stream_to_function() {
     check_seeds(STREAMS, &[Function]);
+}
+
+#[test]
+fn random_queue_to_api() {
+    check_seeds(&[Remote, Local, Leased { is_fifo: false }, Leased { is_fifo: true }], &[Api]);
+}
+
+#[test]
+fn random_stream_to_api() {
+    check_seeds(STREAMS, &[Api]);
+}
+
+#[test]
+fn an_outage_of_an_api_uses_no_attempts_and_dead_letters_nothing() {
+    let statuses = [301, 401, 403, 404, 429, 502, 503].map(Fault::Answers);
+    for fault in statuses.into_iter().chain([Fault::Unreachable, Fault::Stalls]) {
+        let mut scenario = Scenario { order: Order::Strict, ..Scenario::new(Local, Api) };
+        scenario.function.receives_max = Some(1);
+        scenario.add_messages(3, 12, 4, Duration::ZERO);
+        scenario.faults.push((seconds(0)..seconds(120), fault));
+        assert_eq!(check(&scenario, Duration::MAX).arrivals().count(), 36, "{fault:?}");
+    }
+}
+
+#[test]
+fn nothing_is_sent_to_an_api_before_its_retry_after() {
+    let mut scenario = Scenario::new(Local, Api);
+    scenario.add_messages(3, 1, 4, seconds(1));
+    scenario.faults.push((seconds(0)..Duration::from_millis(900), Fault::ThrottlesRequests(100)));
+    let oracle = check(&scenario, Duration::MAX);
+    assert!(oracle.arrivals().all(|(_, at)| at >= seconds(5)));
+    assert_eq!(oracle.uploaded_bytes, 4 * 4);
+}
+
+#[test]
+fn a_group_that_an_api_fails_delays_no_other() {
+    let mut scenario = Scenario { order: Order::Strict, ..Scenario::new(Local, Api) };
+    scenario.add_messages(100, 4, 4, Duration::from_millis(200));
+    scenario.faults.push((seconds(0)..seconds(60), Fault::FailsGroup { group: 0 }));
+    let oracle = check(&scenario, Duration::MAX);
+    let mut others = oracle.arrivals().filter(|(publish, _)| publish.group != 0);
+    assert!(others.all(|(publish, at)| at - publish.at < seconds(1)));
 }
 
 #[test]

@@ -92,7 +92,9 @@ impl Track {
         // A few bad messages must not hide a growing backlog.
         if let Some(function) = function.filter(|it| is_halted(it) || growth.is_none()) {
             let is_long = self.halted_since.is_some_and(|since| now - since >= URGENT_AFTER);
-            return Some(function_failure(name, function, about).graded(Severity::Urgent, is_long));
+            return Some(
+                function_failure(bridge, function, about).graded(Severity::Urgent, is_long),
+            );
         }
         // No backlog shows what it misses: its source may be remote, or an exchange.
         if bridge.state.is_paused() && bridge.owner.is_none() && bridge.kind == BridgeType::Dynamic
@@ -190,11 +192,13 @@ fn failure(bridge: &BridgeStatus, about: About) -> Finding {
     Finding::new(kind, about, title, reason, advice).after(grace)
 }
 
-fn function_failure(bridge: &str, failure: &FunctionFailure, about: About) -> Finding {
+fn function_failure(bridge: &BridgeStatus, failure: &FunctionFailure, about: About) -> Finding {
+    let is_api = bridge.ends.dest_protocol.as_deref() == Some("http");
+    let (what, call) = if is_api { ("API", "request") } else { ("function", "invocation") };
     let FunctionFailure { error, consecutive_invocations, blocked_count, blocked, .. } = failure;
     let mut reasons = Vec::new();
     if *consecutive_invocations > 0 {
-        let invocations = counted((*consecutive_invocations).into(), "invocation");
+        let invocations = counted((*consecutive_invocations).into(), call);
         reasons.push(format!("The last {invocations} failed."));
     }
     if *blocked_count > 0 {
@@ -210,9 +214,9 @@ fn function_failure(bridge: &str, failure: &FunctionFailure, about: About) -> Fi
         reasons.push("Some messages fail on every attempt, and have no retry limit.".to_owned());
     }
     reasons.push(format!("Last error: {}", quoted(error)));
-    let advice = "Check the function's logs. To dead-letter a message that cannot be processed, set \
+    let advice = "Check its logs. To dead-letter a message that cannot be processed, set \
                   dest-max-receive-count on the bridge.";
-    let title = format!("The function of bridge {bridge} is failing");
+    let title = format!("The {what} of bridge {} is failing", bridge.name);
     Finding::new(Kind::FunctionFailing, about, title, reasons.join(" "), advice).after(GRACE)
 }
 

@@ -31,7 +31,7 @@ const COUNTERS = [
   ['repeated', 'Resent', 'Sent again after a failure, so possibly duplicates'],
   ['deduplicated', 'Deduplicated', 'Already stored at the destination'],
   ['rejected', 'Dead-lettered', 'Rejected by the destination, or with a body that cannot be filtered'],
-  ['failed', 'Function failures', 'Attempts that the Lambda function failed'],
+  ['failed', 'Failed attempts', 'Attempts that the Lambda function or the HTTP API failed'],
   ['filtered', 'Filtered out', 'Did not match the filter'],
   ['edited', 'Edited', 'A field of the body was removed or renamed'],
   ['looped', 'Loops stopped', 'Echoes that were dropped, and suspected loops that were parked'],

@@ -40,7 +40,7 @@ export function bridges() {
     }),
   })
   return {
-    title: 'Bridges', description: 'Forward messages between this broker, other brokers, SQS, SNS, Kinesis and Lambda.',
+    title: 'Bridges', description: 'Forward messages between this broker, other brokers, SQS, SNS, Kinesis, Lambda and HTTP APIs.',
     actions: [create()], content: list.content, refresh: list.refresh,
   }
 }

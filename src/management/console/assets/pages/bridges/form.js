@@ -24,16 +24,18 @@ import { connectionTest } from './test.js'
  * @property {string} [needs] the key that must have a value for this one to apply
  * @property {string} [example]
  * @property {string} [hint]
- * @property {'list' | 'flag' | 'number' | 'secret'} [type] text by default
+ * @property {'list' | 'flag' | 'number' | 'secret' | 'object'} [type] text by default
  * @property {'queues' | 'exchanges'} [suggests] names from this list of the API
  */
 
 /** @type {[string, string][]} */
 const PROTOCOLS = [['local', 'This broker'], ['amqp091', 'AMQP 0-9-1 broker'], ['amqp10', 'AMQP 1.0 broker'],
   ['mqtt', 'MQTT broker'], ['openwire', 'ActiveMQ (OpenWire)'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'],
-  ['kinesis', 'Amazon Kinesis'], ['lambda', 'AWS Lambda']]
-const ONLY_DESTINATIONS = ['sns', 'lambda']
+  ['kinesis', 'Amazon Kinesis'], ['lambda', 'AWS Lambda'], ['http', 'HTTP API']]
+const ONLY_DESTINATIONS = ['sns', 'lambda', 'http']
 const [AWS, KINESIS, LAMBDA] = [['sqs', 'sns', 'kinesis', 'lambda'], ['kinesis'], ['lambda']]
+const HTTP = /** @type {Pick<Input, 'protocols' | 'end'>} */ ({ protocols: ['http'], end: 'dest' })
+const OAUTH = { ...HTTP, needs: 'oauth-token-uri' }
 const INSTEAD = 'Instead of a queue.'
 const READS_STREAM = /** @type {const} */ ({ key: 'consumer-args', end: 'src' })
 const STARTS = 'first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. ' +
@@ -57,12 +59,21 @@ const INPUTS = [
   { ...SHARDS_START, label: 'Start position', protocols: KINESIS },
   { ...PARTITION_KEY, protocols: KINESIS },
   { key: 'uri', label: 'Function ARN', protocols: LAMBDA, example: 'arn:aws:lambda:REGION:ACCOUNT:function:NAME' },
+  { ...HTTP, key: 'uri', label: 'URL', example: 'https://api.example.com/orders/${header.order}' },
+  { ...HTTP, key: 'method', label: 'Method', example: 'POST' },
+  { ...HTTP, key: 'headers', label: 'Headers', type: 'object', example: '{"X-Api-Key": "${secret.NAME}"}' },
+  { ...HTTP, key: 'timeout', label: 'Timeout (seconds)', type: 'number', example: '30' },
+  { ...HTTP, key: 'oauth-token-uri', label: 'OAuth 2.0 token URL', example: 'No OAuth 2.0' },
+  { ...OAUTH, key: 'oauth-client-id', label: 'Client ID' },
+  { ...OAUTH, key: 'oauth-client-secret', label: 'Client secret', type: 'secret', example: '${secret.NAME}' },
+  { ...OAUTH, key: 'oauth-scope', label: 'Scope' },
+  { ...OAUTH, key: 'oauth-audience', label: 'Audience' },
   { key: 'event-format', checked: 'kinesis', label: 'Send Kinesis events', protocols: LAMBDA, end: 'dest',
     type: 'flag', hint: 'Instead of SQS events. The source must be a super stream or a Kinesis stream.' },
   { key: 'batch-size', label: 'Batch size', protocols: LAMBDA, end: 'dest', type: 'number', example: '10' },
   { key: 'batching-window', label: 'Batching window (seconds)', protocols: LAMBDA, end: 'dest', type: 'number',
     example: '0' },
-  { key: 'max-concurrency', label: 'Maximum concurrency', protocols: LAMBDA, end: 'dest', type: 'number',
+  { key: 'max-concurrency', label: 'Maximum concurrency', protocols: ['lambda', 'http'], end: 'dest', type: 'number',
     example: '10' },
   { key: 'report-batch-item-failures', checked: false, label: 'Ignore batch item failures', protocols: LAMBDA,
     end: 'dest', type: 'flag', hint: 'Deletes the messages that the function reports as failed.' },
@@ -79,7 +90,7 @@ const INPUTS = [
   { key: 'topics', label: 'Topic filters', protocols: ['mqtt'], end: 'src', type: 'list',
     example: 'plant/#, alarms/+' },
   { key: 'topic', label: 'Topic', protocols: ['mqtt'], end: 'dest', example: '${topic}' },
-  { key: 'group', label: 'Message group ID', protocols: ['sqs', 'sns', 'lambda'], end: 'dest',
+  { key: 'group', label: 'Message group ID', protocols: ['sqs', 'sns', 'lambda', 'http'], end: 'dest',
     example: '${header.customer}' },
   { key: 'aws-region', label: 'Region', protocols: AWS, example: 'From the URL or ARN' },
   { key: 'aws-endpoint', label: 'Endpoint', protocols: AWS, example: 'The endpoint of AWS' },
@@ -101,6 +112,7 @@ const INPUTS = [
 /** @param {Input} input @param {any} before @param {() => string} vhost */
 function control({ label, example: placeholder, hint, type, suggests, checked }, before, vhost) {
   if (type === 'flag') return checkbox(label, { value: [checked ?? true, 'true'].includes(before), hint })
+  if (type === 'object') return jsonField(label, { value: before ? stringifyJson(before, null, 2) : '', rows: 3, placeholder, hint })
   const text = [before ?? ''].flat().join(', ')
   const isHidden = type === 'secret' && !isReference(text)
   const plain = el('input', { value: text, placeholder, spellcheck: 'false',

@@ -28,7 +28,7 @@ export function stateOf({ state }) {
 }
 
 /** @type {Record<string, string>} */
-const NAMES = { local: 'This broker', kinesis: 'Kinesis', lambda: 'Lambda' }
+const NAMES = { local: 'This broker', kinesis: 'Kinesis', lambda: 'Lambda', http: 'HTTP' }
 
 /** @param {Api.BridgeStatus} bridge @param {'src' | 'dest'} end */
 export function endOf(bridge, end) {

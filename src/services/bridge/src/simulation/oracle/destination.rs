@@ -11,7 +11,7 @@ use crate::end::Verdict;
 use crate::expiry::TOLERANCE;
 use crate::message::{Message, POSSIBLE_DUPLICATE};
 use crate::simulation::destination::Reply;
-use crate::simulation::scenario::{DestinationKind, SourceKind};
+use crate::simulation::scenario::SourceKind;
 use crate::simulation::world::{Number, number_of};
 
 impl Oracle {
@@ -27,7 +27,7 @@ impl Oracle {
             Order::Strict => is_alone && lanes.len() == batch.len(),
         };
         self.require(is_allowed, Rule::Order, format_args!("{numbers:?} share a group in flight"));
-        if self.scenario.destination == DestinationKind::Function {
+        if self.scenario.processes() {
             let function = self.scenario.function;
             let fits = batch.len() <= function.batch_size
                 && self.requests.len() < function.concurrency
