@@ -10,7 +10,8 @@ import pytest
 from pika import BasicProperties
 
 from cluster import STABLE_LEADER, Cluster
-from fleet_pki import Authority
+from fleet import api
+from fleet_pki import Pki
 from guides import ConfiguredSite, examples, shell
 from partner import CLIENT_ID, CLIENT_SECRET, Partner
 from restarts.test_rolling_restarts import restart
@@ -164,7 +165,7 @@ def test_secrets_are_sent_but_never_shown(near, name):
     [request] = partner.requests
     assert (request.path, request.headers["X-Key"]) == ("/?api_key=query-key", "header-key")
     assert request.headers["Authorization"] == f"Basic {basic}"
-    paths = ["bridges", "shovels", "parameters", "definitions", "audit-log", "findings"]
+    paths = ["bridges", "shovels", "parameters", "definitions", "activity", "findings"]
     shown = str([tested, dead.headers, near.log(), *(near.api("GET", path) for path in paths)])
     assert not [secret for secret in [*secrets, basic] if secret in shown]
     stored = next(it["value"] for it in near.api("GET", "parameters") if it["name"] == name)
@@ -188,7 +189,7 @@ def test_a_policymaker_reaches_no_loopback_address_and_no_file(near, name):
 
 
 def test_a_bridge_of_the_file_with_secrets_and_a_client_certificate(tmp_path):
-    pki = Authority(tmp_path)
+    pki = Pki(tmp_path)
     client = pki.issue("shop")
     with Partner(needs_token=True, identity=pki.server, client_ca=pki.ca) as partner:
         site = ConfiguredSite(tmp_path / "data")
@@ -223,7 +224,7 @@ def test_a_bridge_of_the_file_with_secrets_and_a_client_certificate(tmp_path):
 
 @pytest.mark.heavy
 def test_the_guide_on_three_nodes_across_a_rolling_restart(tmp_path):
-    pki, customers, per_round = Authority(tmp_path), ["c1", "c2", "c3"], 5
+    pki, customers, per_round = Pki(tmp_path), ["c1", "c2", "c3"], 5
     is_down, is_strict = threading.Event(), threading.Event()
 
     def handle(request):
@@ -257,7 +258,7 @@ def test_the_guide_on_three_nodes_across_a_rolling_restart(tmp_path):
         assert not partner.requests
         is_strict.set()
         follow("Send an order")
-        until(lambda: cluster.leader().api("bridges")[0]["counts"]["rejected"])
+        until(lambda: api(cluster.leader(), "bridges")[0]["counts"]["rejected"])
         is_strict.clear()
         follow("When something fails")
         until(lambda: orders("c7") == [b'{"order": 1}'])

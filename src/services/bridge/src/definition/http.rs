@@ -260,10 +260,10 @@ fn read_statuses(keys: &Keys<'_>) -> Result<Vec<u16>, String> {
     };
     let status = |item: &Value| {
         let number = item.as_i64().or_else(|| item.as_str()?.parse().ok())?;
-        u16::try_from(number).ok().filter(|status| (300..600).contains(status) && *status != 401)
+        u16::try_from(number).ok().filter(|status| (300..600).contains(status))
     };
     let statuses: Option<_> = items.iter().map(status).collect();
-    statuses.ok_or_else(|| keys.error(STATUSES, "must list statuses from 300 to 599, except 401"))
+    statuses.ok_or_else(|| keys.error(STATUSES, "must list statuses from 300 to 599"))
 }
 
 fn read_identity(keys: &Keys<'_>) -> Result<Option<(String, String)>, String> {

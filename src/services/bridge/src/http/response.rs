@@ -146,7 +146,8 @@ impl Judge {
             _ if self.dead_letter_statuses.contains(&status) => return rejected(),
             401 | 407 | 511 => return (Verdict::Unsent, Err(answer.failure(State::Refused))),
             429 | 503 if asks_to_wait && !is_singled_out => {
-                (Verdict::Unsent, Err(answer.failure(State::Throttled)))
+                let failure = answer.failure(State::Throttled);
+                (Verdict::Retry(failure.clone()), Err(failure))
             }
             429 => waits(State::Throttled),
             408 | 421 | 425 | 503 => waits(State::Retrying),

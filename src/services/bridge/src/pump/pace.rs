@@ -143,12 +143,19 @@ impl Pace {
                 (self.requests, self.was_throttled) = (self.requests.div_ceil(2), true);
             }
         }
-        self.resume_at = self.resume_at.max(now + failure.retry_after.unwrap_or_default());
+        self.wait_as_asked(failure, now);
         // A full queue is probed with one message, not with the whole window.
         if self.shrinks_batches {
             self.batch = 1;
         }
         self.resume_at - now
+    }
+
+    /// Sends nothing for as long as the destination has asked.
+    pub(super) fn wait_as_asked(&mut self, failure: &Failure, now: Instant) {
+        if let Some(pause) = failure.retry_after {
+            self.resume_at = self.resume_at.max(now + pause);
+        }
     }
 
     /// A second has passed.

@@ -136,7 +136,7 @@ impl Pump<'_> {
             let mut backoff = Backoff { failures: failures - 1 };
             let pause = backoff.pause(self.cx.env(), failure, Some(backoff::FIRST));
             let earliest_at = now + failure.retry_after.unwrap_or_default();
-            let due_at = earliest_at.max(now + pause);
+            let due_at = earliest_at + pause;
             let expires_at = messages.iter().filter_map(|each| each.expiry.deadline).min();
             messages.sort_by_key(|each| each.receipt.tag);
             let closed = self.lanes.close(&messages);

@@ -117,6 +117,9 @@ impl Pump<'_> {
         self.lanes.finish(closed, again);
         let has_failed_whole = result.is_err();
         self.defer(deferred, has_failed_whole, now);
+        if let Err(failure @ Failure { state: State::Throttled, .. }) = &result {
+            self.pace.wait_as_asked(failure, now);
+        }
         self.batches -= 1;
         if !failed.is_empty() {
             self.redrive(failed);
