@@ -106,7 +106,7 @@ fn the_keys_of_a_registered_kind_are_checked() {
         ),
         (
             json!({ "protocol": "disk" }),
-            "to.protocol: must be one of amqp091, amqp10, local, mqtt, openwire, sqs, sns, kinesis, lambda, memory",
+            "to.protocol: must be one of amqp091, amqp10, local, mqtt, openwire, sqs, sns, kinesis, lambda, http, memory",
         ),
     ] {
         let bridge = json!({ "name": "b", "from": { "queue": "q" }, "to": to });
