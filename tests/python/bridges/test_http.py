@@ -58,6 +58,14 @@ def test_values_are_escaped_and_a_missing_one_is_dead_lettered(near, name):
     ]
 
 
+def test_the_url_can_use_a_field_that_is_removed_from_the_body(near, name):
+    near.fill(name, [b'{"id":7,"total":1.10}'])
+    with Partner() as partner:
+        near.bridge(name, src_queue=name, remove_fields=["id"], **to(partner, "/o/${body.id}"))
+        near.wait(name, forwarded=1)
+    assert [(it.path, it.body) for it in partner.requests] == [("/o/7", b'{"total":1.10}')]
+
+
 def test_a_refusal_is_dead_lettered_and_a_server_error_is_retried(near, name):
     near.fill(name, [b"422", b"500", b"409"])
     with Partner(lambda request: (int(request.body), {}, b"no such item")) as partner:

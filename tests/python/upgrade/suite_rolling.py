@@ -155,6 +155,12 @@ def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
     upgraded = cluster.transfer(standbys[0].number).admin
     upgraded.bridge("new", src_queue="c", dest_uri=uri, dest_queue="d")
     assert ":guest@" not in str(upgraded.api("GET", "parameters"))
+    # The other nodes could not run it.
+    to_api = {"src-queue": "e", "dest-protocol": "http", "dest-uri": "http://127.0.0.1:1/"}
+    assert "cannot be stored yet" in str(upgraded.try_bridge("api", **to_api))
+    imported = {"component": "shovel", "vhost": "/", "name": "api", "value": to_api}
+    upgraded.ask("POST", "definitions", {"parameters": [imported]})
+    assert upgraded.ask("GET", path("api"))[0] == 404
     cluster.transfer(old_leader.number)
     assert old_leader.admin.api("GET", path("new"))["value"]["dest-uri"] == uri
     for node in standbys[1], old_leader:

@@ -18,7 +18,7 @@ use crate::aws::kinesis::shapes::RecordsResponse;
 use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
-use crate::definition::{Definition, Output};
+use crate::definition::{Changes, Definition, Output};
 use crate::end::Failure;
 use crate::http;
 use crate::http::oauth::Token;
@@ -26,6 +26,7 @@ use crate::http::request::Secrets;
 use crate::http::response::Answer;
 use crate::message::Message;
 use crate::rabbitmq::forms;
+use crate::transform::json;
 
 /// Feeds `bytes` to every parser of this crate: as frames, as responses, and as a definition with
 /// one `key=value` in each line, whose last line is a message.
@@ -38,7 +39,7 @@ pub fn parse(bytes: &[u8]) {
     openwire_frame(bytes);
     isthmus_stream::client::Event::read(bytes).ok();
     rabbitmq_message(bytes);
-    crate::transform::json::reference::compare(bytes);
+    json::reference::compare(bytes);
     let mut refusal = hyper::Response::new(bytes.to_vec().into());
     *refusal.status_mut() = StatusCode::BAD_REQUEST;
     for api in [Api::Sqs, Api::Lambda] {
@@ -121,6 +122,11 @@ fn forward(bytes: &[u8]) {
     message.set_header("a", Value::String(last.clone()));
     message.properties.correlation_id = Some(Value::String(last.clone()));
     (message.properties.reply_to, message.routing_key) = (Some(last.clone()), last);
+    let Changes { fields, wanted, group, .. } = &definition.changes;
+    if let Ok(filtered) = json::filter(&message.body, fields.as_ref(), wanted.as_ref()) {
+        message.body_values = filtered.values;
+    }
+    drop(group.as_ref().map(|template| template.render(&message)));
     if let Output::Http(api) = &definition.output
         && let Ok(request) = http::request::build(api, &Secrets::new(), "", &message)
     {
@@ -161,11 +167,20 @@ mod tests {
         b"src-queue=q\ndest-protocol=lambda\ndest-uri=arn:aws:lambda:eu-west-1:1:function:f:1",
         b"src-protocol=kinesis\nsrc-uri=arn:aws:kinesis:eu-west-1:1:stream/s\nsrc-start=1h\ndest-super-stream=s",
         br#"{"Records":[{"SequenceNumber":"1","Data":"84mawg==","ApproximateArrivalTimestamp":1.5E9}]}"#,
-        b"src-queue=q\ndest-protocol=http\ndest-uri=https://a.example/${header.a}?b=${reply_to}\ndest-headers={\"X-Id\":\"${correlation_id}\"}\n../a",
+        include_bytes!("../../../../tests/fuzz/seeds/bridge_input/http.txt"),
+        include_bytes!("../../../../tests/fuzz/seeds/bridge_input/fields.txt"),
+        include_bytes!("../../../../tests/fuzz/seeds/bridge_input/cloud.txt"),
         br#"{"access_token":"a","token_type":"Bearer","expires_in":3600}"#,
         br#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#,
         b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
     ];
+
+    #[test]
+    fn the_definitions_among_the_seeds_are_valid() {
+        for seed in VALID.iter().filter(|seed| seed.starts_with(b"src-queue=")) {
+            assert_eq!(definition(&String::from_utf8_lossy(seed)).err(), None);
+        }
+    }
 
     #[test]
     fn a_delivery_is_one_event() {

@@ -220,6 +220,7 @@ impl Definition {
         let changes = &self.changes;
         let of_output: Vec<&Template> = match &self.output {
             Output::Aws(_, how) => how.deduplication_id.iter().collect(),
+            Output::Http(api) => api.variables().map(|(_, template)| template).collect(),
             _ => Vec::new(),
         };
         [&changes.exchange, &changes.routing_key, &changes.group]

@@ -361,8 +361,16 @@ impl Api {
         let is_address = |name: &str| {
             matches!(name.split('.').next(), Some("exchange" | "routing_key" | "topic"))
         };
-        let mut parts = self.url.target.iter().chain(self.headers.iter().flat_map(|it| &it.value));
-        parts.any(|part| matches!(part, Part::Variable(name, _) if is_address(name)))
+        self.variables().any(|(name, _)| is_address(name))
+    }
+
+    /// The variables of the URL and the headers, with their names.
+    pub(super) fn variables(&self) -> impl Iterator<Item = (&str, &Template)> {
+        let parts = self.url.target.iter().chain(self.headers.iter().flat_map(|it| &it.value));
+        parts.filter_map(|part| match part {
+            Part::Variable(name, template) => Some((name.as_str(), template)),
+            _ => None,
+        })
     }
 
     pub(crate) fn names_files(&self) -> bool {
