@@ -12,7 +12,7 @@ use isthmus_bridge::{Action, Bridges, MqttRules};
 use isthmus_broker::{Broker, Client, User};
 use isthmus_model::{CommandError, Value};
 
-use crate::config::Config;
+use crate::config::{Config, Sources};
 use crate::protocols::mqtt_settings;
 use crate::session_owners::SessionOwners;
 use crate::users::Users;
@@ -20,6 +20,7 @@ use crate::users::Users;
 /// The bridges of `broker`, which `api` manages from now on. They do not run yet.
 pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api) -> Arc<Bridges> {
     broker.set_secret_keys(Arc::new(users.access_keys.ring().clone()));
+    config.bridges.secrets.record_values();
     let owners = SessionOwners::new(config, users);
     let mqtt = MqttRules {
         sessions: mqtt_settings(config, broker.encodings()),
@@ -40,6 +41,19 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
     broker.set_dead_letter_sources(Arc::<Bridges>::downgrade(&bridges));
     api.set_bridges(Arc::new(Managed(Arc::clone(&bridges), mqtt)));
     bridges
+}
+
+/// Gives bridges and federation links the `[secrets]` that the configuration has now. Returns the
+/// names of those that have changed.
+///
+/// # Errors
+/// If the configuration is invalid, or a secret cannot be read. Nothing changes then.
+pub(crate) fn reload_secrets(running: &Config, sources: &Sources) -> Result<Vec<String>, String> {
+    let plan = running.start.as_ref().map(|it| (it.record.path.clone(), it.settings.clone()));
+    let new = Config::load_whole(&Sources { plan, ..sources.clone() }).map_err(|problems| {
+        problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    })?;
+    running.bridges.secrets.reload(&new.bridges.secrets)
 }
 
 /// Joins the two crates, so that neither waits for the other in a build.

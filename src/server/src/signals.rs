@@ -52,7 +52,7 @@ impl StopSignals {
     }
 }
 
-/// SIGHUP, at which certificates and the source are reloaded.
+/// SIGHUP, at which certificates, secrets and the source are reloaded.
 ///
 /// # Errors
 ///

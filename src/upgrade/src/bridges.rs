@@ -1,6 +1,7 @@
 //! Converts bridges, and names the bridges and federation links that behave differently now.
 
 mod effects;
+mod ignored;
 mod keys;
 mod links;
 #[cfg(test)]
@@ -21,6 +22,7 @@ const RECEIVES_MAX: &str = "dest-max-receive-count";
 const EARLIER_RECEIVES_MAX: i64 = 10;
 
 pub(crate) fn convert(conversion: &mut Conversion) {
+    ignored::convert(conversion);
     let policies = policies(conversion);
     let subscribed = effects::queues_with_envelopes(conversion);
     for (key, stored) in conversion.parameters(COMPONENT) {

@@ -29,6 +29,8 @@ pub(crate) struct Queue {
 #[derive(Debug)]
 pub struct Conversion {
     pub(crate) origin: Origin,
+    /// Whether RabbitMQ has exported the document.
+    pub(crate) is_from_rabbitmq: bool,
     /// Whether a member with release 0.5 can still become the leader.
     pub(crate) keeps_format_6: bool,
     disabled: Vec<Flag>,
@@ -43,6 +45,7 @@ impl Conversion {
     pub(crate) fn new(origin: Origin, disabled: Vec<Flag>) -> Conversion {
         Conversion {
             origin,
+            is_from_rabbitmq: false,
             keeps_format_6: false,
             disabled,
             settings: BTreeMap::new(),

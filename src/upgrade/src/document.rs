@@ -21,6 +21,8 @@ const OPERATOR_POLICY: &str = "operator_policy";
 /// report.
 pub fn convert_document(document: &mut Object) -> Vec<Notice> {
     let mut conversion = take_origin(document);
+    conversion.is_from_rabbitmq = document.contains_key("rabbit_version")
+        && document.get("product_name").is_none_or(|name| name != "Isthmus");
     let default_vhost = document.get("original_vhost_name").and_then(Json::as_str);
     let default_vhost = default_vhost.unwrap_or_default().to_owned();
     let mut positions = HashMap::new();

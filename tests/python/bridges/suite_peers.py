@@ -12,6 +12,7 @@ import suite_outages
 from peers import Mosquitto
 from proxies import Link
 from sites import DUPLICATE, Client, Site, numbers
+from test_mistakes import assert_finds_amqp_sources, assert_finds_openwire_queues
 from with_rabbitmq import RabbitMq
 
 pytestmark = pytest.mark.bridge_peers
@@ -102,3 +103,12 @@ def test_a_queue_with_offset_headers_is_not_a_stream(near, far, name):
         far.publish(name, [b"same"] * 2, headers={"x-stream-offset": 7})
         assert near.bodies(name, 2) == [b"same"] * 2
         near.act(name, "restart")
+
+
+def test_a_misspelt_source_at_rabbitmq_fails_the_test(near, far, name):
+    assert_finds_amqp_sources(near, far, name)
+
+
+@pytest.mark.jms
+def test_a_misspelt_source_at_activemq_fails_the_test(near, activemq, name):
+    assert_finds_openwire_queues(near, activemq.url, name)

@@ -264,9 +264,9 @@ def reload_failures(broker):
 
 
 def sighup(broker):
-    before = broker.log().count("SIGHUP: ")
+    before = broker.log().count(" the source configuration")
     broker.process.send_signal(signal.SIGHUP)
-    eventually(lambda: broker.log().count("SIGHUP: ") > before, 30)
+    eventually(lambda: broker.log().count(" the source configuration") > before, 30)
 
 
 @pytest.mark.parametrize(("files", "right", "wrong", "settings"), [

@@ -82,6 +82,7 @@ access-keys enable test
 publish jobs hello --property content_type=text/plain
 get jobs --json
 get jobs --take
+queues create in
 bridges create b {"src-queue":"in","dest-queue":"out"}
 bridges test b
 bridges pause b

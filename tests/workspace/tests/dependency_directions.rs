@@ -28,7 +28,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-pattern", &[]),
     ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern", "isthmus-rate"]),
-    ("isthmus-upgrade", &["isthmus-model", "isthmus-contract", "isthmus-core"]),
+    ("isthmus-links", &["isthmus-model"]),
+    ("isthmus-upgrade", &["isthmus-model", "isthmus-contract", "isthmus-core", "isthmus-links"]),
     ("isthmus-storage", &["isthmus-ciphers"]),
     ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound", "isthmus-text"]),
@@ -144,6 +145,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-bridge",
         &[
+            "isthmus-links",
+            "isthmus-rate",
             "isthmus-backoff",
             "isthmus-tasks",
             "isthmus-api",
@@ -217,6 +220,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-auth",
             "isthmus-definitions",
             "isthmus-key-store",
+            "isthmus-links",
+            "isthmus-model",
             "isthmus-text",
         ],
     ),

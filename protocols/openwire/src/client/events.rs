@@ -99,6 +99,27 @@ impl<'a> Event<'a> {
     }
 }
 
+/// The kind and name of the destination that `frame` reports, if it delivers such an advisory.
+/// [`Event::read`] refuses advisories, because any object could be in them.
+pub fn advised_destination(frame: &[u8], version: u8) -> Option<(Kind, String)> {
+    let r = &mut Reader(frame);
+    r.u8().ok().filter(|kind| *kind == types::MESSAGE_DISPATCH)?;
+    Request::read(r).ok()?;
+    EndpointId::read(r, types::CONSUMER_ID).ok()?;
+    WireDestination::read(r).ok()?;
+    r.object().ok()??;
+    Request::read(r).ok()?;
+    // It stops behind the type of the advisory's object.
+    if Message::read(r, version).err()? != Malformed::Type(types::DESTINATION_INFO) {
+        return None;
+    }
+    Request::read(r).ok()?;
+    if r.object().ok()?.is_some() {
+        r.text().ok()?; // connectionId
+    }
+    WireDestination::read(r).ok()?.map(|it| (it.kind, it.name.decode().into()))
+}
+
 fn destination(wire: WireDestination<'_>) -> Destination {
     let name = wire.name.decode();
     match wire.kind {

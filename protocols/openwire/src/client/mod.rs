@@ -12,7 +12,7 @@ mod overheard;
 pub use commands::{
     Commands, Consumer, ConsumerOptions, KEEP_ALIVE, Ticket, TransactionStep, Verdict, greet,
 };
-pub use events::{Dispatch, Event, Refusal};
+pub use events::{Dispatch, Event, Refusal, advised_destination};
 pub use jms::{Address, Body, JmsMessage};
 pub use messages::{Outgoing, Stored, head_for_body, request_head};
 pub use overheard::WireFormat;

@@ -119,6 +119,9 @@ pub struct BridgeStatus {
     pub lag_seconds: Option<f64>,
     /// Messages per second.
     pub rate: u64,
+    /// The most messages per second that it sends, if it has a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<f64>,
     pub last_progress_seconds: f64,
     /// The time since its last gap, until that loss is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -332,4 +335,7 @@ pub struct BridgeEndTest {
     pub ok: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// What a test that has passed could not check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<String>,
 }

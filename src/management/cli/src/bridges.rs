@@ -44,7 +44,8 @@ enum BridgesCommand {
     Create(Definition),
     /// Replace the definition of an existing bridge
     Update(Definition),
-    /// Test the connection to both ends without moving messages; exits with 1 if either fails
+    /// Connect to both ends and look up the source, without moving messages; exits with 1 if
+    /// that fails
     Test {
         /// The bridge
         name: String,
@@ -175,6 +176,9 @@ fn show(broker: &Broker, bridge: &Reply<BridgeStatus>) {
     }
     line("oldest", cell(&oldest(bridge)));
     line("rate/s", cell(&bridge.rate));
+    if bridge.rate_limit.is_some() {
+        line("rate limit/s", cell(&bridge.rate_limit));
+    }
     line("last error", cell(&last_error(bridge)));
     line("owner", cell(&bridge.owner));
     line("in flight", cell(&bridge.in_flight));
@@ -190,7 +194,9 @@ fn show_test(broker: &Broker, result: &Reply<BridgeTestResult>) -> Result<(), Ma
         say(&format!("{:#}", result.json));
     } else {
         for (label, end) in [("source", &result.source), ("destination", &result.destination)] {
-            say(&format!("{label}: {}", cell(end.error.as_deref().unwrap_or("ok"))));
+            let passed = (end.unchecked.as_ref())
+                .map_or_else(|| "ok".to_owned(), |what| format!("connected; not checked: {what}"));
+            say(&format!("{label}: {}", cell(end.error.as_deref().unwrap_or(&passed))));
         }
         if let Some(message) = &result.message {
             say(&format!("first message: {}", cell(message)));

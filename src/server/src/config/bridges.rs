@@ -1,8 +1,6 @@
 //! `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
 
-use std::collections::BTreeMap;
-
-use isthmus_bridge::{AwsGrant, Config as Bridges, Configured, Secret};
+use isthmus_bridge::{AwsGrant, Config as Bridges, Configured, Secrets};
 use isthmus_model::{Table, Value as ModelValue};
 
 use super::declare::settings;
@@ -24,9 +22,9 @@ settings! {
         grants as "bridge_grants": Vec<AwsGrant> = [];
         /// Passwords that bridges, federation upstreams and [mesh] refer to as ${secret.NAME}. Each
         /// has a value, a file or an env, and can be used only with the listed hosts and in the
-        /// listed virtual hosts. For example:
+        /// listed virtual hosts. SIGHUP reloads them. For example:
         ///   billing = { env = "BILLING_PASSWORD", hosts = ["amqps://billing.example"], vhosts = ["/"] }
-        secrets: BTreeMap<String, Secret> = {};
+        secrets: Secrets = {};
         kinds: isthmus_bridge::EndKinds;
     }
 }
@@ -49,7 +47,7 @@ impl Setting for Vec<AwsGrant> {
     }
 }
 
-impl Setting for BTreeMap<String, Secret> {
+impl Setting for Secrets {
     fn read(value: &Value) -> Result<Self, String> {
         Structured::read(value).map(|secrets| secrets.0)
     }

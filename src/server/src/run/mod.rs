@@ -262,7 +262,7 @@ struct Reloaded<'s> {
 }
 
 impl Reloaded<'_> {
-    /// Reloads certificates and the source at each SIGHUP.
+    /// Reloads certificates, secrets and the source at each SIGHUP.
     async fn reload_at_signals(&self, signals: &mut Signal, manager: &ServiceManager) -> ! {
         loop {
             signals.recv().await;
@@ -273,6 +273,7 @@ impl Reloaded<'_> {
             if let Some(peers) = self.peers {
                 peers.reload().await;
             }
+            self.reload_secrets().await;
             if let Some(running) = &self.config.start {
                 let source = running.record.path.display();
                 let reloaded = self.reload_source(running).await;
@@ -289,13 +290,25 @@ impl Reloaded<'_> {
                          restart"
                     ),
                 }
-            } else if self.dates().is_empty() {
-                tracing::info!(
-                    "SIGHUP: nothing was reloaded, because no certificates are configured; other \
-                     settings need a restart"
-                );
             }
             manager.ready();
+        }
+    }
+
+    async fn reload_secrets(&self) {
+        let (config, sources) = (Arc::clone(self.config), self.sources.clone());
+        let reload = move || crate::bridges::reload_secrets(&config, &sources);
+        match tokio::task::spawn_blocking(reload).await.unwrap_or_else(|it| Err(it.to_string())) {
+            Ok(changed) => {
+                tracing::info!(
+                    ?changed,
+                    "SIGHUP: reloaded the secrets; other settings need a restart"
+                );
+            }
+            Err(error) => tracing::error!(
+                error,
+                "SIGHUP: the secrets stay as they were; fix the error and send SIGHUP again"
+            ),
         }
     }
 

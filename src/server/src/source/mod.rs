@@ -35,7 +35,7 @@ pub(crate) struct Start {
     pub(crate) record: Record,
     pub(crate) kind: Option<Kind>,
     /// As TOML, to tell whether a reload changes them.
-    settings: String,
+    pub(crate) settings: String,
     /// As JSON.
     pub(crate) definitions: Bytes,
     pub(crate) role: FileRole,

@@ -1,8 +1,6 @@
 //! What the configuration says about bridges.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
 
 use isthmus_broker::secrets::MASK;
 use isthmus_model::{Table, Value};
@@ -14,6 +12,7 @@ use crate::definition::{
 };
 use crate::message::matches_any;
 use crate::remote::Trust;
+use crate::secrets::{Secret, Secrets};
 
 const UNREADABLE: &str = "the stored password or key cannot be decrypted; give this node the key \
                           ring's secret in auth.secret_file, or enter the password or key again";
@@ -24,45 +23,11 @@ pub struct Config {
     /// `[[bridges]]`
     pub bridges: Vec<Configured>,
     /// `[secrets.NAME]`
-    pub secrets: BTreeMap<String, Secret>,
+    pub secrets: Secrets,
     /// `[[bridge_grants]]`
     pub grants: Vec<AwsGrant>,
     /// The kinds of ends that definitions may name.
     pub kinds: EndKinds,
-}
-
-/// A password that definitions name as `${secret.NAME}`. It has one of `value`, `file` and `env`.
-#[derive(Clone, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Secret {
-    value: Option<String>,
-    file: Option<PathBuf>,
-    env: Option<String>,
-    /// The servers that it may be used with.
-    hosts: Vec<String>,
-    /// The virtual hosts whose bridges may use it.
-    vhosts: Vec<String>,
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Secret").field("hosts", &self.hosts).finish_non_exhaustive()
-    }
-}
-
-impl Secret {
-    /// Read at each connection, so that a file can be replaced while the broker runs.
-    fn read(&self) -> Result<String, String> {
-        match (&self.value, &self.file, &self.env) {
-            (Some(value), None, None) => Ok(value.clone()),
-            (None, Some(path), None) => isthmus_text::read_secret(path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display())),
-            (None, None, Some(name)) => {
-                std::env::var(name).map_err(|_| format!("{name} is not set in the environment"))
-            }
-            _ => Err("set exactly one of value, file and env".to_owned()),
-        }
-    }
 }
 
 /// Lets bridges that are defined through the API use the machine's AWS credentials.
@@ -185,14 +150,7 @@ impl Config {
     /// Every problem, with the key of the configuration that has it.
     pub fn check(&self) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
-        for (name, Secret { value, file, env, .. }) in &self.secrets {
-            if [value.is_some(), file.is_some(), env.is_some()].iter().filter(|set| **set).count()
-                != 1
-            {
-                problems
-                    .push(("secrets", format!("{name}: set exactly one of value, file and env")));
-            }
-        }
+        problems.extend(self.secrets.problems().into_iter().map(|problem| ("secrets", problem)));
         for problem in self.grants.iter().filter_map(|grant| grant.source().err()) {
             problems.push(("bridge_grants", format!("credentials: {problem}")));
         }
@@ -300,14 +258,11 @@ impl Config {
     }
 
     /// The error is the same whether the secret is missing or bound elsewhere.
-    fn secret(&self, vhost: &str, name: &str, server: &Uri) -> Result<&Secret, String> {
-        let is_bound = |secret: &&Secret| {
-            matches_any(&secret.vhosts, vhost) && secret.hosts.iter().any(|host| server.is_at(host))
-        };
-        self.secrets.get(name).filter(is_bound).ok_or_else(|| {
+    fn secret(&self, vhost: &str, name: &str, server: &Uri) -> Result<Secret, String> {
+        self.secrets.find(vhost, name, server).ok_or_else(|| {
             format!(
                 "there is no secret '{name}' for vhost '{vhost}' and {}; see hosts and vhosts of \
-                 [secrets.{name}] in the configuration",
+                 [secrets.{name}] in the configuration, which SIGHUP reloads",
                 server.origin()
             )
         })

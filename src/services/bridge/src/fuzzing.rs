@@ -77,6 +77,7 @@ fn rabbitmq_message(bytes: &[u8]) {
 
 /// A delivery is stored, and sent again.
 fn openwire_frame(bytes: &[u8]) {
+    client::advised_destination(bytes, 12);
     let Ok(client::Event::Dispatch(dispatch)) = client::Event::read(bytes, 12) else { return };
     let job = dispatch.job().map(|(_, _, schedule)| dispatch.store_job(&schedule, 1, 1 << 20));
     for stored in [dispatch.store(1 << 20, true)].into_iter().chain(job).flatten() {

@@ -21,6 +21,7 @@ mod context;
 mod definition;
 mod discard;
 mod end;
+mod existence;
 mod expiry;
 mod extension;
 #[doc(hidden)]
@@ -41,6 +42,7 @@ mod pump;
 mod rabbitmq;
 mod recent;
 pub mod remote;
+mod secrets;
 mod sharded;
 #[cfg(test)]
 mod simulation;
@@ -53,7 +55,7 @@ mod uplink;
 mod wire;
 mod worker;
 
-pub use config::{AwsGrant, Config, Configured, Secret};
+pub use config::{AwsGrant, Config, Configured};
 pub use definition::{EndKinds, Keys};
 pub use discard::Discard;
 pub use end::{Cause, Destination, Failure, LeaseTerms, Received, Source, Verdict, Window, Work};
@@ -64,4 +66,5 @@ pub use meter::State;
 pub use migration::import::{FindOwner, MqttRules};
 pub use migration::old_broker;
 pub use outline::End;
+pub use secrets::Secrets;
 pub use supervisor::{Bridges, Users};

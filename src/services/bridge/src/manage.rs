@@ -16,6 +16,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::context::{Context, check_access};
 use crate::definition::{Definition, Input, Output, migration};
 use crate::end::Failure;
+use crate::existence::{Unchecked, check_source, unchecked_at};
 use crate::message::text_of;
 use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
@@ -404,8 +405,14 @@ impl Bridges {
             self.protect_sessions(&cx)?;
             let cx = Arc::new(cx);
             let (source, destination) = tokio::join!(
-                outcome(async { open_source(&cx).await?.close().await }),
-                outcome(async { open_destination(&cx).await?.close().await }),
+                outcome(async {
+                    open_source(&cx).await?.close().await?;
+                    Box::pin(check_source(&cx)).await
+                }),
+                outcome(async {
+                    open_destination(&cx).await?.close().await?;
+                    Ok(unchecked_at(&cx.definition.output))
+                }),
             );
             let message = sample(&cx, user).await;
             Ok(BridgeTestResult { ok: source.ok && destination.ok, source, destination, message })
@@ -424,12 +431,13 @@ impl Bridges {
     }
 }
 
-async fn outcome(test: impl Future<Output = Result<(), Failure>>) -> BridgeEndTest {
-    let error = match tokio::time::timeout(TEST_TIMEOUT, test).await {
-        Ok(result) => result.err().map(|failure| failure.text.to_string()),
-        Err(_) => Some("timed out".to_owned()),
+async fn outcome(test: impl Future<Output = Result<Unchecked, Failure>>) -> BridgeEndTest {
+    let (unchecked, error) = match tokio::time::timeout(TEST_TIMEOUT, test).await {
+        Ok(Ok(unchecked)) => (unchecked.map(str::to_owned), None),
+        Ok(Err(failure)) => (None, Some(failure.text.to_string())),
+        Err(_) => (None, Some("timed out".to_owned())),
     };
-    BridgeEndTest { ok: error.is_none(), error }
+    BridgeEndTest { ok: error.is_none(), error, unchecked }
 }
 
 async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::aws::outbound::History;
 use crate::end::Failure;
 use crate::migration::tally::Tally;
+use crate::pump::Throttle;
 use crate::rabbitmq::deliveries::Deliveries;
 use crate::recent::Recent;
 
@@ -100,6 +101,9 @@ pub(crate) struct Meter {
     pub(crate) since_ms: u64,
     /// These are kept here because they must outlive connections and workers.
     pub(crate) recent: Mutex<Recent>,
+    pub(crate) throttle: Mutex<Throttle>,
+    /// When each end, the source first, last tried to connect to AWS IoT Core.
+    pub(crate) iot_connected_at: Mutex<[Option<Instant>; 2]>,
     pub(crate) history: History,
     pub(crate) deliveries: Mutex<Deliveries>,
     /// The local ends that were found to be streams, by virtual host and name.
@@ -116,6 +120,8 @@ impl Meter {
             since_ms: env.now_ms(),
             env,
             recent: Mutex::default(),
+            throttle: Mutex::default(),
+            iot_connected_at: Mutex::default(),
             history: History::default(),
             deliveries: Mutex::default(),
             streams: Mutex::default(),

@@ -13,7 +13,7 @@ pub use crate::amqp091::calls::Calls;
 pub use crate::amqp091::connection::{Connection as AmqpConnection, closing_failure};
 pub use crate::backoff::Backoff;
 use crate::config::Config;
-use crate::definition::{AMQP, Uri};
+use crate::definition::{AMQP, Uri, check_options};
 use crate::end::Failure;
 pub use crate::message::OVERSIZED_BYTES_MAX;
 pub use crate::uplink::{Echoes, Uplink};
@@ -104,6 +104,10 @@ pub(crate) fn connector_as(
         None | Some("false") => Connector::new(tls),
         Some(_) => return Err(Failure::refused("the option proxy must be true or false")),
     };
+    let connector = match uri.option("alpn").or_else(|| crate::mqtt::aws_iot::alpn(uri)) {
+        Some(names) => connector.with_alpn(names.split(',')),
+        None => connector,
+    };
     Ok(trust.restrict(match uri.option("server_name_indication") {
         Some("disable") => connector.without_server_name(),
         Some(name) => connector.with_server_name(name),
@@ -119,7 +123,8 @@ impl AmqpUri {
     /// # Errors
     /// What is wrong with it, without quoting it.
     pub fn parse(text: &str) -> Result<AmqpUri, String> {
-        Uri::parse_remote(text, AMQP).map(AmqpUri)
+        let uri = Uri::parse_remote(text, AMQP)?;
+        check_options(isthmus_links::Protocol::Amqp091, text).map(|()| AmqpUri(uri))
     }
 
     /// Its host, in lower case.

@@ -210,6 +210,7 @@ impl Bridges {
             oldest_seconds: stats.oldest.map(seconds),
             lag_seconds: stats.lag.map(seconds),
             rate: stats.rate.round() as u64,
+            rate_limit: definition.and_then(|it| it.rate_limit).map(|limit| limit.per_second),
             last_progress_seconds: seconds(without_progress),
             last_gap_seconds: gap_ms.map(since).map(seconds),
             last_return_seconds: last_ms(LossReason::BridgeLoop).map(since).map(seconds),

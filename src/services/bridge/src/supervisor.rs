@@ -69,6 +69,8 @@ struct Slot {
     /// `None` while a deleted bridge is cleaned up.
     plan: Option<Plan>,
     trust: Option<Trust>,
+    /// The revision of the secrets that its definition names.
+    secrets: u64,
     meter: Arc<Meter>,
     stop: watch::Sender<bool>,
     task: JoinSet<()>,
@@ -225,7 +227,7 @@ impl Bridges {
         for (key, plan) in take_entries(&mut self.replaced.lock(), only) {
             let meter = Arc::new(Meter::new(self.shared.env.clone()));
             let (plan, stop, task) = (Some(plan), watch::Sender::new(true), JoinSet::new());
-            before.entry(key).or_insert(Slot { plan, trust: None, meter, stop, task });
+            before.entry(key).or_insert(Slot { plan, trust: None, secrets: 0, meter, stop, task });
         }
         let plan_of = |key: &Key| Some((key.clone(), self.shared.plan(key)?));
         let plans = only
@@ -237,6 +239,7 @@ impl Bridges {
             let is_current = |slot: &Slot| {
                 slot.plan.as_ref().is_some_and(|old| old.is_same(&plan) && old.mode == plan.mode)
                     && slot.trust == self.shared.trust(&plan.owner)
+                    && slot.secrets == self.shared.config.secrets.revision_of(&plan.value)
             };
             let mut old = before.remove(&key);
             let restarts = restarted == Some(&key) || old.as_mut().is_some_and(Slot::has_panicked);
@@ -272,6 +275,9 @@ impl Bridges {
         if kept.is_none() || state == State::Starting {
             meter.rest(state);
         }
+        // Before the worker reads them, so that no reload is missed.
+        let secrets =
+            plan.as_ref().map_or(0, |it| self.shared.config.secrets.revision_of(&it.value));
         let (stop, stopped) = watch::channel(false);
         let worker = Worker {
             shared: Arc::clone(&self.shared),
@@ -305,7 +311,7 @@ impl Bridges {
             tracing::warn_span!(parent: None, "bridge", vhost = &*key.vhost, bridge = &*key.name),
         )).spawn_in(&mut task);
         let trust = plan.as_ref().and_then(|plan| self.shared.trust(&plan.owner));
-        Slot { plan, trust, meter, stop, task }
+        Slot { plan, trust, secrets, meter, stop, task }
     }
 
     /// Every bridge with its statistics. None where this node does not lead.

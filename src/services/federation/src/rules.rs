@@ -46,6 +46,7 @@ type Name = (Arc<str>, Arc<str>);
 pub(crate) struct Inputs {
     cluster: Arc<str>,
     is_restored: bool,
+    secrets_revision: u64,
     policies: Vec<(SettingKey, Arc<Table>)>,
     /// Upstreams and sets, with the trust in their owners.
     parameters: Vec<(SettingKey, Arc<Table>, Option<Trust>)>,
@@ -72,6 +73,7 @@ impl Inputs {
         Inputs {
             cluster: cluster_name(options, stored),
             is_restored: RestorePause::of(stored).is_some(),
+            secrets_revision: options.bridges.secrets.revision(),
             policies: policies.map(|(key, table)| (key.clone(), Arc::clone(table))).collect(),
             uplinks: match parameters.is_empty() {
                 true => Vec::new(),
@@ -134,11 +136,13 @@ impl Rules {
             (compile(&mesh.queues), compile(&mesh.exchanges));
         for vhost in mesh.vhosts.iter().map(|vhost| Arc::<str>::from(vhost.as_str())) {
             let member = |(name, uris): (&String, &Vec<String>)| {
+                let settings = Settings::of_member(mesh, uris);
                 Arc::new(Upstream {
                     vhost: Arc::clone(&vhost),
                     name: name.as_str().into(),
                     is_mesh: true,
-                    settings: Settings::of_member(mesh, uris),
+                    secrets: settings.secrets_revision(&options.bridges),
+                    settings,
                     user: None,
                     trust: pause.clone().map_or(Ok(Trust::File), Err),
                     logged: Default::default(),
@@ -171,6 +175,7 @@ impl Rules {
                 settings,
                 user: base.user.clone(),
                 trust: base.trust.clone(),
+                secrets: base.secrets,
                 logged: Default::default(),
             }))
         };
@@ -299,11 +304,13 @@ fn read_upstream(
             ),
         )),
     };
+    let settings = settings.unwrap_or_default();
     Upstream {
         vhost: Arc::clone(vhost),
         name: name.into(),
         is_mesh: false,
-        settings: settings.unwrap_or_default(),
+        secrets: settings.secrets_revision(&options.bridges),
+        settings,
         user: user.map(Arc::from),
         trust,
         logged: Default::default(),

@@ -185,6 +185,11 @@ impl Settings {
         self.uris.iter().filter_map(|uri| AmqpUri::parse(uri).ok()).collect()
     }
 
+    /// A number that grows when a reload changes a secret that its URIs name.
+    pub(crate) fn secrets_revision(&self, bridges: &isthmus_bridge::Config) -> u64 {
+        self.uris.iter().map(|uri| bridges.secrets.revision_of_text(uri)).max().unwrap_or(0)
+    }
+
     /// Checks that an author with this trust may use these settings in `vhost`.
     pub(crate) fn allow(
         &self,
@@ -231,6 +236,8 @@ pub(crate) struct Upstream {
     pub(crate) user: Option<Arc<str>>,
     /// How far its author is trusted, or why its links do not run.
     pub(crate) trust: Result<Trust, Failure>,
+    /// The revision of the secrets that its URIs name.
+    pub(crate) secrets: u64,
     /// The last failure that was logged, and when.
     pub(crate) logged: Mutex<Option<(Arc<str>, Instant)>>,
 }
@@ -239,6 +246,7 @@ impl Upstream {
     /// Whether links need no restart when `other` replaces it.
     pub(crate) fn is_same(&self, other: &Upstream) -> bool {
         (&self.settings, &self.user, &self.trust) == (&other.settings, &other.user, &other.trust)
+            && self.secrets == other.secrets
     }
 
     /// The virtual host at `uri`. As in RabbitMQ, it defaults to the local one.

@@ -120,9 +120,15 @@ impl Connector {
         Connector { proxies: Some(Arc::new(proxies)), ..self }
     }
 
+    /// Offers these protocols in the TLS handshake. Each name must have 1 to 255 bytes.
+    #[must_use]
+    pub fn with_alpn<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Connector {
+        let names = names.into_iter().map(|name| name.as_bytes().to_vec()).collect();
+        Connector { tls: self.tls.changed(|config| config.alpn_protocols = names), ..self }
+    }
+
     pub(crate) fn for_http2(self) -> Connector {
-        let tls = self.tls.changed(|config| config.alpn_protocols = vec![b"h2".to_vec()]);
-        Connector { tls, ..self }
+        self.with_alpn(["h2"])
     }
 
     /// Connects to the first address of `host` that answers.

@@ -229,3 +229,25 @@ fn upstreams_and_the_policies_that_caught_a_buffer_are_named() {
     assert_eq!(objects(&[Flag::LinkBufferPolicies]), ["policy 'all' in vhost '/'"]);
     assert_eq!(objects(&[]), [""; 0]);
 }
+
+#[test]
+fn ignored_settings_are_removed_unless_somebody_has_just_written_them() {
+    let given = shovel(json!({
+        "dest-uri": ["amqp://u:hush@far?x=1&heartbeat=5"], "dest-queue": "b", "src-exchange-key": "k",
+    }));
+    let expected =
+        shovel(json!({ "dest-uri": ["amqp://u:hush@far?heartbeat=5"], "dest-queue": "b" }));
+    let value = |conversion: &Conversion| {
+        convert::object(conversion.setting(&key()).expect("it exists"))["value"].clone()
+    };
+    let mut stored = with_bridge(&[], given.clone());
+    super::convert(&mut stored);
+    super::convert(&mut stored);
+    assert_eq!(value(&stored), expected);
+    assert!(matches!(stored.notices(), [notice] if !notice.detail.contains("hush")));
+
+    let mut written = with_bridge(&[], given.clone());
+    written.origin = Origin::Document;
+    super::convert(&mut written);
+    assert_eq!(value(&written), given);
+}

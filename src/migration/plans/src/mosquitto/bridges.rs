@@ -12,7 +12,7 @@ use crate::{Outcome, Plan};
 /// The keys that go into the URI.
 const URI_KEYS: &str = "address addresses remote_username username remote_password password \
                         bridge_cafile bridge_certfile bridge_keyfile keepalive_interval \
-                        bridge_protocol_version bridge_tls_use_os_certs";
+                        bridge_alpn bridge_protocol_version bridge_tls_use_os_certs";
 
 /// The other broker.
 struct Remote {
@@ -97,6 +97,7 @@ fn remote(name: &str, options: &[Entry], plan: &mut Plan) -> Result<Remote, &'st
         ("bridge_cafile", "cacertfile"),
         ("bridge_certfile", "certfile"),
         ("bridge_keyfile", "keyfile"),
+        ("bridge_alpn", "alpn"),
         ("keepalive_interval", "heartbeat"),
     ];
     let query =
@@ -117,11 +118,14 @@ fn remote(name: &str, options: &[Entry], plan: &mut Plan) -> Result<Remote, &'st
             _ => entry.say(Outcome::Same, "becomes part of the bridges"),
         }
     }
+    let uri = |address: &String| {
+        let mut uri = format!("{scheme}://{login}{address}{query}");
+        // Without a CA, Mosquitto ignores the other TLS settings.
+        isthmus_links::clean_uri(isthmus_links::Protocol::Mqtt, &mut uri);
+        uri
+    };
     Ok(Remote {
-        uris: addresses
-            .iter()
-            .map(|address| format!("{scheme}://{login}{address}{query}"))
-            .collect(),
+        uris: addresses.iter().map(uri).collect(),
         version: if text("bridge_protocol_version") == Some("mqttv50") { "5.0" } else { "3.1.1" },
         is_private: text("try_private") != Some("false"),
     })

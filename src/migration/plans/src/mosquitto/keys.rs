@@ -176,7 +176,7 @@ const GROUPS: &[Group] = &[
     Group(
         Unsupported,
         "Isthmus has no such option",
-        "bridge_{alpn,bind_address,require_ocsp,outgoing_retain} accept_protocol_versions \
+        "bridge_{bind_address,require_ocsp,outgoing_retain} accept_protocol_versions \
          enable_control_api disable_client_cert_date_checks",
     ),
 ];

@@ -163,7 +163,10 @@ fn classify(object: &mut Object) {
         }
         "policies" if queues::is_inactive(&object.value) => object.leave_out(Changed, INACTIVE),
         "policies" => note_without_effect(object),
-        "parameters" => classify_parameter(object),
+        "parameters" => {
+            classify_parameter(object);
+            remove_ignored(object);
+        }
         _ => {}
     }
 }
@@ -227,6 +230,16 @@ fn classify_parameter(parameter: &mut Object) {
         }
         "federation-upstream-set" => {}
         _ => parameter.leave_out(Unsupported, "it belongs to a plugin that Isthmus does not have"),
+    }
+}
+
+/// Bridges and upstreams refuse the settings that have no effect.
+fn remove_ignored(parameter: &mut Object) {
+    let Some(keys) = parameter.value["value"].as_object() else { return };
+    let mut definition = isthmus_model::json::table(keys.clone());
+    for ignored in isthmus_links::clean(parameter.text("component"), &mut definition) {
+        parameter.value["value"] = isthmus_model::json::object(&definition);
+        parameter.note(Changed, format!("loses a setting without an effect: {ignored}"));
     }
 }
 

@@ -121,6 +121,13 @@ pub(crate) async fn open(
     Ok(receiver(cx, connection, address, delivery_count, position))
 }
 
+/// Whether the server says that it is RabbitMQ, as Isthmus does too.
+pub(crate) async fn is_like_rabbitmq(cx: &Context, uris: &[Uri]) -> Result<bool, Failure> {
+    let connection = Connection::open(cx, uris, RECEIVER).await?;
+    let product = connection.product;
+    connection.close().await.map(|()| product == Product::RabbitMq)
+}
+
 /// Opens a stream of RabbitMQ for a move, whose position is the same in every protocol.
 pub(crate) async fn open_moved_stream(
     cx: &Arc<Context>,

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use isthmus_broker::secrets;
+use isthmus_links::is_unset;
 use isthmus_model::{Table, Value};
 
 /// Keys that RabbitMQ once spelt without their end.
@@ -158,6 +159,12 @@ impl<'t> Keys<'t> {
         }
     }
 
+    /// Refuses the keys and URI options that were read, but would have no effect.
+    pub(super) fn refuse_ignored(&self) -> Result<(), String> {
+        let ignored = isthmus_links::clean(crate::stored::COMPONENT, &mut self.table.clone());
+        ignored.first().map_or(Ok(()), |first| Err(self.error(&first.key, &first.problem)))
+    }
+
     /// Refuses keys that nobody has read: a misspelt key would silently change what is moved.
     pub(super) fn finish(&self) -> Result<(), String> {
         let requested = self.requested.borrow();
@@ -175,16 +182,5 @@ impl<'t> Keys<'t> {
             }
             _ => self.error(&key, "unknown key, or one that these protocols do not have"),
         })
-    }
-}
-
-/// Whether `value` is what tools write for a field that their user has left out.
-fn is_unset(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::String(text) => text.is_empty(),
-        Value::List(items) => items.is_empty(),
-        Value::Map(table) => table.is_empty(),
-        _ => false,
     }
 }

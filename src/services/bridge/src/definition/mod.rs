@@ -12,6 +12,7 @@ mod kinds;
 mod lambda;
 pub(crate) mod migration;
 pub(crate) mod openwire;
+mod rate;
 mod read;
 mod sharded;
 mod stream;
@@ -37,10 +38,11 @@ pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::{EventFormat, Invoking, Reports};
 use self::migration::Migration;
 pub(crate) use self::openwire::JmsSource;
+use self::rate::RateLimit;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
-pub(crate) use self::uri::{AMQP, HTTP, MQTT, OPENWIRE, Password, Scheme, Uri};
+pub(crate) use self::uri::{AMQP, HTTP, MQTT, OPENWIRE, Password, Scheme, Uri, check_options};
 use crate::discard::Discard;
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
@@ -56,6 +58,7 @@ pub(crate) struct Definition {
     pub(crate) link_arguments: Table,
     /// Unsettled messages at most.
     pub(crate) prefetch: u16,
+    pub(crate) rate_limit: Option<RateLimit>,
     pub(crate) order: Order,
     /// How long a batch that is not full waits for more messages.
     pub(crate) linger: Duration,
@@ -299,8 +302,7 @@ impl Definition {
     pub(crate) fn queues(&self) -> Option<[(String, String); 2]> {
         let remote = |uris: &[Uri]| {
             let uri = uris.first()?;
-            let named = uri.option("hostname").and_then(|name| name.strip_prefix("vhost:"));
-            Some(format!("{}/{}", uri.origin(), named.unwrap_or(uri.vhost())))
+            Some(format!("{}/{}", uri.origin(), uri.amqp10_vhost()))
         };
         // Exchanges have names of their own.
         let exchange = |place: &Place, name: &str| (format!("{}\n", place.vhost), name.to_owned());

@@ -86,6 +86,7 @@ impl Definition {
             Reader { keys: Keys::new(table, spelling), vhost, name, shown: Vec::new() };
         let mut definition = reader.definition(kinds)?.plan_fields()?;
         reader.keys.finish()?;
+        reader.keys.refuse_ignored()?;
         if definition.queues().is_some_and(|[from, to]| from == to) {
             return Err("source and destination are the same queue".to_owned());
         }
@@ -182,6 +183,7 @@ impl Reader<'_> {
         };
         let definition = Definition {
             prefetch: self.prefetch(&output, input.can_lease(leaves_unselected))?,
+            rate_limit: super::RateLimit::read(keys, &output)?,
             link_arguments: match input {
                 Input::Amqp10(..) => link_arguments(keys)?,
                 _ => Table::default(),
@@ -325,7 +327,9 @@ impl Reader<'_> {
     }
 
     pub(super) fn mqtt_source(&mut self) -> Result<Input, String> {
-        Ok(Input::Mqtt(self.mqtt_server("src")?, self.topics()?))
+        let (server, topics) = (self.mqtt_server("src")?, self.topics()?);
+        server.check_filters(&topics).map_err(|problem| self.keys.error("src-topics", problem))?;
+        Ok(Input::Mqtt(server, topics))
     }
 
     pub(super) fn mqtt_destination(&mut self, changes: &mut Changes) -> Result<Output, String> {
@@ -542,11 +546,13 @@ impl Reader<'_> {
     fn mqtt_server(&mut self, end: &str) -> Result<MqttServer, String> {
         let uris = self.uris(end, MQTT)?;
         let versions = [("5.0", Version::V5), ("3.1.1", Version::V3_1_1)];
-        Ok(MqttServer {
+        let server = MqttServer {
             uris: self.remote(end, uris)?,
             version: self.keys.word(&format!("{end}-version"), &versions)?.unwrap_or(Version::V5),
             client_id: self.keys.name(&format!("{end}-client-id"))?.map(str::to_owned),
-        })
+        };
+        server.check_client_id().map_err(|it| self.keys.error(&format!("{end}-client-id"), it))?;
+        Ok(server)
     }
 
     fn topics(&self) -> Result<Vec<String>, String> {

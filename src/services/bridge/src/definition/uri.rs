@@ -120,6 +120,11 @@ impl Uri {
         if self.path.is_empty() { "/" } else { &self.path }
     }
 
+    /// The same over AMQP 1.0, where the option `hostname` can name it.
+    pub(crate) fn amqp10_vhost(&self) -> &str {
+        self.option("hostname").and_then(|name| name.strip_prefix("vhost:")).unwrap_or(self.vhost())
+    }
+
     /// Scheme and host, and the port unless it is the usual one.
     pub(crate) fn origin(&self) -> String {
         let (name, usual) = self.scheme[usize::from(self.tls)];
@@ -146,6 +151,11 @@ impl fmt::Display for Uri {
             path => write!(f, "{}/{path}", self.origin()),
         }
     }
+}
+
+/// Refuses the options of a URI that would have no effect.
+pub(crate) fn check_options(protocol: isthmus_links::Protocol, text: &str) -> Result<(), String> {
+    isthmus_links::clean_uri(protocol, &mut text.to_owned()).into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Whether `text` has only letters, digits, `-`, `_` and `.`, so that it cannot change the structure

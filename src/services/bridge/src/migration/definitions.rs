@@ -39,6 +39,17 @@ impl Protocol {
         })
     }
 
+    /// Refuses the options of `uri` that would have no effect.
+    pub(super) fn check_options(self, uri: &str) -> Result<(), String> {
+        let protocol = match self {
+            Protocol::OpenWire => isthmus_links::Protocol::OpenWire,
+            Protocol::Amqp => isthmus_links::Protocol::Amqp091,
+            Protocol::Mqtt => isthmus_links::Protocol::Mqtt,
+            Protocol::Sqs => isthmus_links::Protocol::Http,
+        };
+        crate::definition::check_options(protocol, uri)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Protocol::OpenWire => "openwire",

@@ -48,6 +48,9 @@ pub(super) fn invalid(text: impl Into<String>) -> CommandError {
 pub(super) fn prepare(request: &mut StartMoves) -> Result<Protocol, CommandError> {
     let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
     let protocol = Protocol::of(first).map_err(invalid)?;
+    for uri in &request.from {
+        protocol.check_options(uri).map_err(|it| invalid(format!("the old broker's URI {it}")))?;
+    }
     let password = request.password.as_deref();
     request.from = request.from.iter().map(|uri| with_password(uri, password)).collect();
     let password = request.management_password.as_deref().or(password);

@@ -8,7 +8,9 @@ use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Property, 
 use isthmus_mqtt::convert::disallowed::is_disallowed;
 use isthmus_mqtt::convert::properties::from_neutral;
 use isthmus_mqtt::convert::topic::{is_topic_name, swapped_text};
+use tokio::time::{Instant, sleep_until};
 
+use super::aws_iot::{self, Quotas};
 use super::{Connection, Role, Terms, qos0};
 use crate::context::Context;
 use crate::definition::MqttServer;
@@ -22,6 +24,8 @@ struct MqttDestination {
     server: MqttServer,
     connection: Connection,
     terms: Terms,
+    /// Only at AWS IoT Core.
+    quotas: Option<Quotas>,
     /// Whether the server has denied a topic on this connection.
     has_denied: bool,
     /// The routing key of the last message, if the server has accepted it on this connection.
@@ -38,6 +42,7 @@ pub(crate) async fn open(
     }
     let (cx, server) = (Arc::clone(cx), server.clone());
     Ok(Box::new(MqttDestination {
+        quotas: server.is_aws_iot().then(|| Quotas::new(Instant::now())),
         cx,
         server,
         connection,
@@ -118,7 +123,7 @@ impl MqttDestination {
         let properties =
             self.connection.version.has_properties().then(|| from_neutral(&message.properties));
         let properties = properties.as_ref().map_or(Properties::NONE, PropertiesBuf::as_properties);
-        let publish = Packet::Publish(Publish {
+        let publish = Publish {
             dup: false,
             qos,
             retain: message.retain && self.terms.retains,
@@ -126,15 +131,37 @@ impl MqttDestination {
             packet_id,
             properties,
             payload: &message.body,
-        });
+        };
+        if self.quotas.is_some() {
+            aws_iot::check(&publish)?;
+        }
         let start = self.connection.wire.output.len();
-        self.connection.send(&publish).map_err(|error| error.to_string())?;
+        self.connection.send(&Packet::Publish(publish)).map_err(|error| error.to_string())?;
         let (bytes, max) = (self.connection.wire.output.len() - start, self.terms.packet_bytes_max);
         if bytes > max as usize {
             self.connection.wire.output.truncate(start);
             return Err(format!("its packet has {bytes} bytes, and the server accepts {max}"));
         }
         Ok(verdict)
+    }
+
+    /// Counts the packet that begins at `start` of the output against the quotas. Only the first of a
+    /// batch waits for them. For a later one, this removes the packet and returns `None`. Otherwise it
+    /// returns whether it has waited.
+    async fn pace(&mut self, message: &Message, start: usize, is_first: bool) -> Option<bool> {
+        let Some(quotas) = &mut self.quotas else { return Some(false) };
+        let output = &mut self.connection.wire.output;
+        let (bytes, now) = ((output.len() - start) as u32, Instant::now());
+        let retained_key = message.retain.then_some(message.routing_key.as_str());
+        let free_at = quotas.free_at(bytes, retained_key, now);
+        if free_at > now && !is_first {
+            output.truncate(start);
+            return None;
+        } else if free_at > now {
+            sleep_until(free_at).await;
+        }
+        quotas.spend(bytes, retained_key, Instant::now());
+        Some(free_at > now)
     }
 
     /// A message's packet id is its place in the batch, counted from 1.
@@ -145,14 +172,26 @@ impl MqttDestination {
     ) -> Result<(), Failure> {
         let (mut next, mut end, mut in_flight) = (0, batch.len().min(u16::MAX.into()), 0);
         self.connection.wire.note_progress();
-        let began = tokio::time::Instant::now();
+        let began = Instant::now();
         while next < end || in_flight > 0 {
             if next < end && in_flight < self.terms.receive_max {
                 if batch[next].has_stale_ttl(began) {
                     end = next;
                     continue;
                 }
+                let start = self.connection.wire.output.len();
                 let written = self.write(&batch[next], next as u16 + 1);
+                if written.is_ok() {
+                    match self.pace(&batch[next], start, next == 0).await {
+                        None => {
+                            end = next;
+                            continue;
+                        }
+                        // The rest would go out late, and add to the burst of the next batch.
+                        Some(true) => end = next + 1,
+                        Some(false) => {}
+                    }
+                }
                 verdicts[next] = written.unwrap_or_else(Verdict::Rejected);
                 in_flight += u16::from(verdicts[next] == Verdict::InDoubt);
                 next += 1;

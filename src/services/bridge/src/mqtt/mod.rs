@@ -1,5 +1,6 @@
 //! Ends at MQTT brokers, usually with QoS 1. Packets and properties use the server's codec.
 
+pub(crate) mod aws_iot;
 pub(crate) mod destination;
 pub(crate) mod qos0;
 pub(crate) mod retained;
@@ -15,6 +16,7 @@ use isthmus_mqtt::codec::{
     Sender, Version, frame,
 };
 use isthmus_mqtt::{Fault, ReasonCode, TooLong};
+use tokio::time::{Instant, sleep_until};
 
 use crate::context::Context;
 use crate::definition::{MqttServer, Uri};
@@ -105,16 +107,46 @@ impl Terms {
     }
 }
 
+fn client_id(cx: &Context, server: &MqttServer, role: Role) -> String {
+    let bytes_max = if server.is_aws_iot() { aws_iot::CLIENT_ID_BYTES_MAX } else { usize::MAX };
+    let direction = if role == Role::Publisher { "out" } else { "in" };
+    let mut client_id = server.client_id.clone().unwrap_or_else(|| {
+        let usual = format!("isthmus-{}-{}-{direction}", cx.name, cx.vhost_mark);
+        if usual.len() <= bytes_max { usual } else { format!("isthmus-{}-{direction}", cx.mark) }
+    });
+    let suffix = match role {
+        Role::Reader => format!("-{:08x}", u32::from_le_bytes(cx.env().random())),
+        // The same id would disconnect the running bridge.
+        _ if cx.is_test => "-test".to_owned(),
+        _ => String::new(),
+    };
+    client_id.truncate(client_id.floor_char_boundary(bytes_max - suffix.len()));
+    client_id + &suffix
+}
+
 impl Connection {
     async fn open(
         cx: &Context,
         server: &MqttServer,
         role: Role,
     ) -> Result<(Connection, Terms), Failure> {
-        cx.connect(&server.uris, |wire, uri| {
+        let opening = cx.connect(&server.uris, |wire, uri| {
             Box::pin(Connection::log_in(cx, server, role, wire, uri))
-        })
-        .await
+        });
+        if !server.is_aws_iot() {
+            return opening.await;
+        }
+        let end = usize::from(role == Role::Publisher);
+        let last = cx.meter.iot_connected_at.lock()[end];
+        if let Some(last) = last {
+            sleep_until(last + aws_iot::CONNECT_INTERVAL).await;
+        }
+        let opened = opening.await;
+        cx.meter.iot_connected_at.lock()[end] = Some(Instant::now());
+        let (connection, mut terms) = opened?;
+        terms.receive_max = terms.receive_max.min(aws_iot::IN_FLIGHT_MAX);
+        terms.packet_bytes_max = terms.packet_bytes_max.min(aws_iot::PACKET_BYTES_MAX);
+        Ok((connection, terms))
     }
 
     async fn log_in(
@@ -124,17 +156,7 @@ impl Connection {
         wire: Wire,
         uri: &Uri,
     ) -> Result<(Connection, Terms), Failure> {
-        let direction = if role == Role::Publisher { "out" } else { "in" };
-        let mut client_id = server
-            .client_id
-            .clone()
-            .unwrap_or_else(|| format!("isthmus-{}-{}-{direction}", cx.name, cx.vhost_mark));
-        if role == Role::Reader {
-            client_id += &format!("-{:08x}", u32::from_le_bytes(cx.env().random()));
-        } else if cx.is_test {
-            // The same id would disconnect the running bridge.
-            client_id.push_str("-test");
-        }
+        let (client_id, keep_alive_s) = (client_id(cx, server, role), aws_iot::keep_alive_s(uri));
         let (version, lasts) = (server.version, role == Role::Subscriber && !cx.is_test);
         // No Maximum Packet Size is announced: the server would silently drop larger messages.
         let mut properties = PropertiesBuf::new();
@@ -152,7 +174,7 @@ impl Connection {
         this.send(&Packet::Connect(Connect {
             version,
             clean_start: !lasts,
-            keep_alive_s: uri.heartbeat_s(),
+            keep_alive_s,
             properties: properties.as_properties(),
             client_id: &client_id,
             will: None,
@@ -168,7 +190,7 @@ impl Connection {
                 )));
             }
             let terms = this.poll(|packet| match packet {
-                Packet::ConnAck(connack) => Terms::read(&connack, version, uri.heartbeat_s()),
+                Packet::ConnAck(connack) => Terms::read(&connack, version, keep_alive_s),
                 _ => Err(Failure::temporary("the server did not begin with CONNACK")),
             });
             if let Some(terms) = terms? {

@@ -16,7 +16,7 @@ use isthmus_mqtt::convert::{properties, stored};
 
 use super::retained::reconciler::Reconciler;
 use super::retained::value_of;
-use super::{Connection, Role};
+use super::{Connection, Role, aws_iot};
 use crate::context::Context;
 use crate::definition::{Input, MqttServer};
 use crate::end::{Failure, Received, Source, Work};
@@ -42,8 +42,8 @@ struct MqttSource {
 /// What the server has sent.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    topics: Vec<String>,
-    is_subscribed: bool,
+    /// The topic filters of each SUBSCRIBE that is not answered yet, by its packet id.
+    subscribing: BTreeMap<u16, Vec<String>>,
     /// Whether retained messages are old news. MQTT 3.1.1 sends them at every SUBSCRIBE.
     skips_retained: bool,
     pub(super) unread: Unread,
@@ -67,7 +67,7 @@ pub(crate) async fn open(
     topics: &[String],
 ) -> Result<Box<dyn Source>, Failure> {
     let (mut connection, terms) = Connection::open(cx, server, Role::Subscriber).await?;
-    let (mut subscriptions, is_5) = (SubscriptionsBuf::default(), server.version == Version::V5);
+    let is_5 = server.version == Version::V5;
     let reconciles = cx.definition.migration.as_ref().is_some_and(|it| it.reconciles_retained);
     if reconciles && !terms.has_session {
         check_second_connection(cx, server, &mut connection).await?;
@@ -81,17 +81,7 @@ pub(crate) async fn open(
         (true, false) => RetainHandling::SendIfNew,
         (false, _) => RetainHandling::Send,
     };
-    for filter in topics {
-        subscriptions.push(&Subscription {
-            filter,
-            qos: Qos::AtLeastOnce,
-            no_local: false,
-            retain_as_published: is_5,
-            retain_handling,
-        })?;
-    }
     let mut inbox = Inbox {
-        topics: topics.to_vec(),
         skips_retained: (terms.has_session || reconciles) && !is_5,
         retained: reconciles.then(Vec::new),
         message_bytes_max: cx.shared.message_bytes_max,
@@ -106,13 +96,25 @@ pub(crate) async fn open(
             Box::pin(crate::migration::losses::note_connection(cx, server, terms.has_session))
                 .await?;
         }
-        let subscriptions = subscriptions.as_subscriptions();
-        connection.send(&Packet::Subscribe(Subscribe {
-            packet_id: 1,
-            properties: Properties::NONE,
-            subscriptions,
-        }))?;
-        while !inbox.is_subscribed && inbox.unread.has_room() {
+        for (packet_id, topics) in requests(server, topics) {
+            let mut subscriptions = SubscriptionsBuf::default();
+            for filter in topics {
+                subscriptions.push(&Subscription {
+                    filter,
+                    qos: Qos::AtLeastOnce,
+                    no_local: false,
+                    retain_as_published: is_5,
+                    retain_handling,
+                })?;
+            }
+            connection.send(&Packet::Subscribe(Subscribe {
+                packet_id,
+                properties: Properties::NONE,
+                subscriptions: subscriptions.as_subscriptions(),
+            }))?;
+            inbox.subscribing.insert(packet_id, topics.to_vec());
+        }
+        while !inbox.subscribing.is_empty() && inbox.unread.has_room() {
             if connection.poll(|packet| inbox.read(&packet))?.is_none() {
                 connection.wire.exchange(true).await?;
             }
@@ -125,6 +127,12 @@ pub(crate) async fn open(
         acknowledged: Vec::new(),
         confirming: None,
     }))
+}
+
+/// `topics` as they fit into SUBSCRIBE or UNSUBSCRIBE packets, with the id of each packet.
+fn requests<'t, T>(server: &MqttServer, topics: &'t [T]) -> Vec<(u16, &'t [T])> {
+    let max = if server.is_aws_iot() { aws_iot::FILTERS_PER_REQUEST_MAX } else { usize::MAX };
+    (1..).zip(topics.chunks(max)).collect()
 }
 
 /// Fails if comparing retained messages would end the session, while that has nothing to lose.
@@ -178,28 +186,28 @@ pub(crate) async fn retire(
     let Some(Input::Mqtt(_, wanted)) = next else {
         return Connection::open(cx, server, Role::Leaver).await?.0.close().await;
     };
-    if topics.iter().all(|topic| wanted.contains(topic)) {
+    let unwanted: Vec<_> = topics.iter().filter(|topic| !wanted.contains(topic)).collect();
+    if unwanted.is_empty() {
         return Ok(());
     }
-    let mut filters = FiltersBuf::default();
-    topics
-        .iter()
-        .filter(|topic| !wanted.contains(topic))
-        .try_for_each(|topic| filters.push(topic))?;
     let (mut connection, _) = Connection::open(cx, server, Role::Subscriber).await?;
-    let filters = filters.as_filters();
-    connection.send(&Packet::Unsubscribe(Unsubscribe {
-        packet_id: 1,
-        properties: Properties::NONE,
-        filters,
-    }))?;
-    loop {
-        match connection.poll(|packet| Ok(matches!(packet, Packet::UnsubAck(_))))? {
-            Some(true) => return connection.close().await,
-            Some(false) => {}
-            None => connection.wire.exchange(true).await?,
+    for (packet_id, topics) in requests(server, &unwanted) {
+        let mut filters = FiltersBuf::default();
+        topics.iter().try_for_each(|topic| filters.push(topic))?;
+        connection.send(&Packet::Unsubscribe(Unsubscribe {
+            packet_id,
+            properties: Properties::NONE,
+            filters: filters.as_filters(),
+        }))?;
+        loop {
+            match connection.poll(|packet| Ok(matches!(packet, Packet::UnsubAck(_))))? {
+                Some(true) => break,
+                Some(false) => {}
+                None => connection.wire.exchange(true).await?,
+            }
         }
     }
+    connection.close().await
 }
 
 fn message_of(batch: &Batch) -> Message {
@@ -227,8 +235,8 @@ impl Inbox {
             Packet::Publish(publish) => self.deliver(publish),
             Packet::PingResp => self.pongs += 1,
             Packet::SubAck(answer) => {
-                let mut answers =
-                    self.topics.iter().zip(answer.reasons.iter().copied().map(ReasonCode));
+                let topics = self.subscribing.remove(&answer.packet_id).unwrap_or_default();
+                let mut answers = topics.iter().zip(answer.reasons.iter().copied().map(ReasonCode));
                 if let Some((topic, reason)) = answers.find(|(_, reason)| reason.is_error()) {
                     return Err(Failure::refused(format!(
                         "cannot subscribe to '{topic}': {reason}"
@@ -239,7 +247,6 @@ impl Inbox {
                         "the server grants only QoS 0, which loses messages",
                     ));
                 }
-                self.is_subscribed = true;
             }
             _ => {}
         }

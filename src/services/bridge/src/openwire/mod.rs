@@ -177,6 +177,9 @@ impl Connection {
         self.wire.note_progress();
         loop {
             while let Some(frame) = self.frame()? {
+                if client::advised_destination(&frame, self.version).is_some() {
+                    continue;
+                }
                 match self.event(&frame)? {
                     Event::Response(id, result) if id == wanted => {
                         return Ok(result.map(|()| None)?);

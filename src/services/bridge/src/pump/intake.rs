@@ -87,8 +87,8 @@ impl Pump<'_> {
 
     /// How many messages the destination can be expected to take soon; `None` for any number.
     fn demand(&self) -> Option<usize> {
-        let Definition { source, destination, .. } = &self.cx.definition;
-        match () {
+        let Definition { source, destination, rate_limit, .. } = &self.cx.definition;
+        let demand = match () {
             () if self.intake.starts_slowly && !self.intake.has_progressed => Some(1),
             () if !source.limits_receives => None,
             // Each invocation has its next batch ready.
@@ -96,7 +96,8 @@ impl Pump<'_> {
             // The queues and streams of AWS never wait for a consumer.
             () if destination.uses_uplink => None,
             () => Some(1 + self.intake.growth),
-        }
+        };
+        demand.into_iter().chain(rate_limit.map(|limit| limit.window())).min()
     }
 
     pub(super) fn window(&mut self) -> Window {

@@ -11,6 +11,7 @@ mod rate;
 mod redrive;
 mod retries;
 mod sending;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -28,6 +29,7 @@ use self::isolation::{Isolation, Step};
 use self::pace::Pace;
 use self::retries::Retries;
 use self::sending::{Sent, send};
+pub(crate) use self::throttle::Throttle;
 use crate::backoff;
 use crate::context::Context;
 use crate::definition::{Definition, Order};
@@ -137,6 +139,7 @@ impl<'g> Pump<'g> {
             (Order::None, Some(terms)) if terms.is_fifo => Order::Batch,
             (order, _) => order,
         };
+        cx.meter.throttle.lock().set_rate(cx.definition.rate_limit.map(|limit| limit.rate));
         Pump {
             cx: Arc::clone(cx),
             goals,
@@ -395,7 +398,10 @@ impl<'g> Pump<'g> {
             if let Some(at) = self.pace.next_batch_at(now) {
                 return Some(at);
             }
-            let max = self.pace.batch;
+            let max = match self.cx.meter.throttle.lock().allowance(now) {
+                Ok(allowed) => allowed.min(self.pace.batch),
+                Err(at) => return Some(at),
+            };
             let bytes_max = self.destination.as_ref()?.batch_bytes_max();
             let bytes_max = bytes_max.min(self.pace.batch_bytes_max());
             let linger_until = *self.linger_until.get_or_insert(now + self.cx.definition.linger);
@@ -415,6 +421,7 @@ impl<'g> Pump<'g> {
         let shared = self.destination.as_ref()?.share();
         let destination = shared.or_else(|| self.destination.take())?;
         let (batch, closed) = take(&mut self.lanes);
+        self.cx.meter.throttle.lock().spend(batch.len(), Instant::now());
         let transfer = self.pace.start(&batch);
         self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed, transfer)));
         (self.batches, self.linger_until) = (self.batches + 1, None);
@@ -425,6 +432,9 @@ impl<'g> Pump<'g> {
     fn isolate(&mut self, now: Instant) -> Option<Instant> {
         if self.batches > 0 || self.destination.is_none() {
             return None;
+        }
+        if let Err(at) = self.cx.meter.throttle.lock().allowance(now) {
+            return Some(at);
         }
         match self.isolation.next(self.lanes.eligible(), now)? {
             Step::Send(tag) => self.start_batch(|lanes| lanes.take_one(tag)).and(None),
@@ -492,7 +502,9 @@ impl<'g> Pump<'g> {
     }
 
     fn stalled_after(&self) -> Duration {
-        STALLED_AFTER + self.pace.allowance(self.held_bytes) + self.cx.definition.linger
+        let Definition { linger, rate_limit, .. } = &self.cx.definition;
+        let interval = rate_limit.map_or(Duration::ZERO, |limit| limit.interval());
+        STALLED_AFTER + self.pace.allowance(self.held_bytes) + *linger + interval
     }
 
     async fn tick(&mut self) -> Result<(), Failure> {

@@ -21,8 +21,9 @@ const FAILURE_SHARED_FOR: Duration = Duration::from_millis(250);
 /// The same after a refusal: repeated failed logins may lock an account.
 const REFUSAL_SHARED_FOR: Duration = Duration::from_secs(3);
 
-/// The local virtual host, the upstream's name, whether it is a member, its URIs and its trust.
-type Key = (Arc<str>, Arc<str>, bool, Vec<String>, Trust);
+/// The local virtual host, the upstream's name, whether it is a member, its URIs, its trust, and
+/// the revision of its secrets.
+type Key = (Arc<str>, Arc<str>, bool, Vec<String>, Trust, u64);
 
 #[derive(Default)]
 struct Entry {
@@ -45,9 +46,15 @@ impl Pool {
         upstream: &Upstream,
         cluster: &str,
     ) -> Result<Channel, Failure> {
-        let Upstream { vhost, name, is_mesh, settings, trust, .. } = upstream;
-        let key =
-            (Arc::clone(vhost), Arc::clone(name), *is_mesh, settings.uris.clone(), trust.clone()?);
+        let Upstream { vhost, name, is_mesh, settings, trust, secrets, .. } = upstream;
+        let key = (
+            Arc::clone(vhost),
+            Arc::clone(name),
+            *is_mesh,
+            settings.uris.clone(),
+            trust.clone()?,
+            *secrets,
+        );
         let entry = self.entry(key);
         let mut entry = entry.lock().await;
         entry.connections.retain(|connection| connection.strong_count() > 0);

@@ -85,6 +85,7 @@ fn converted(delivery: &Delivery, encodings: Encodings) -> Vec<Arc<Batch>> {
 fn converter(kind: LinkKind, is_mesh: bool, encodings: Encodings) -> Converter {
     let vhost = Arc::from("/");
     let upstream = Upstream {
+        secrets: 0,
         vhost: Arc::clone(&vhost),
         name: "west".into(),
         is_mesh,

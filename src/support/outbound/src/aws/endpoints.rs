@@ -53,11 +53,21 @@ fn endpoint(service: &str, region: &str, is_fips: bool, is_dual_stack: bool) -> 
     }
 }
 
-/// Whether `host` is a service's endpoint or an S3 bucket. Only AWS decides what these resolve to.
-fn is_service_host(host: &str) -> bool {
+/// The labels of an AWS host name before its region, from the last to the first.
+fn service_labels(host: &str) -> impl Iterator<Item = &str> {
     let mut domains = PARTITIONS.iter().flat_map(|(_, domain, dual_stack)| [domain, dual_stack]);
     let rest = domains.find_map(|domain| host.strip_suffix(domain)?.strip_suffix('.'));
-    let mut labels = rest.unwrap_or_default().rsplit('.').skip(1).filter(|l| *l != "dualstack");
+    rest.unwrap_or_default().rsplit('.').skip(1).filter(|label| *label != "dualstack")
+}
+
+/// Whether `host`, in lower case, is an endpoint of AWS IoT Core.
+pub fn is_iot_host(host: &str) -> bool {
+    matches!(service_labels(host).next(), Some("iot" | "iot-fips"))
+}
+
+/// Whether `host` is a service's endpoint or an S3 bucket. Only AWS decides what these resolve to.
+fn is_service_host(host: &str) -> bool {
+    let mut labels = service_labels(host);
     match labels.next().map(|label| label.trim_end_matches("-fips")) {
         Some("s3") => true,
         Some("sqs" | "sns" | "lambda" | "kinesis") => labels.next().is_none(),

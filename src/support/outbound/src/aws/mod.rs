@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 
 use self::credentials::Found;
 pub(crate) use self::credentials::InstanceCredentials;
-pub use self::endpoints::{Environment, is_region, standard_endpoint};
+pub use self::endpoints::{Environment, is_iot_host, is_region, standard_endpoint};
 pub use self::files::parse as parse_shared_file;
 use self::hashes::Hashes;
 pub use self::lambda::{

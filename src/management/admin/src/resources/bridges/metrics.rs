@@ -9,13 +9,16 @@ use crate::metrics::{Page, Type};
 /// The end of a gauge's name, its help, and its value.
 type Gauge = (&'static str, &'static str, fn(&BridgeStatus) -> Value);
 
-const GAUGES: [Gauge; 6] = [
+const GAUGES: [Gauge; 7] = [
     ("backlog", "Messages waiting at the source", |bridge| json!(bridge.backlog)),
     ("in_flight", "Messages taken from the source and not yet settled", |bridge| {
         json!(bridge.in_flight)
     }),
     ("window_bytes", "Bytes that may be in flight to or from SQS, SNS and Kinesis", |bridge| {
         json!(bridge.window_bytes)
+    }),
+    ("rate_limit", "The most messages per second that the bridge sends", |bridge| {
+        json!(bridge.rate_limit)
     }),
     ("oldest_seconds", "Age of the oldest waiting message", |bridge| json!(bridge.oldest_seconds)),
     ("lag_seconds", "How far the bridge is behind a Kinesis stream or a super stream", |bridge| {

@@ -176,6 +176,7 @@ function overview(own, latest) {
       now.parking_queue ? ['Parked messages', el('a', { href: link('queues', now.vhost, now.parking_queue) },
         counted(now.parked, 'message'))] : null,
       ['Started', date(now.since)],
+      now.rate_limit ? ['Rate limit', `${now.rate_limit} per second`] : null,
       now.window_bytes ? ['Transfer window', bytes(now.window_bytes)] : null,
       ['Message flow', el('a', { href: `${link('flow')}?${new URLSearchParams(
         { vhost: now.vhost, focus: `bridge:${now.name}` })}` }, 'Show in flow map')],

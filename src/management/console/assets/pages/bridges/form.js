@@ -202,16 +202,20 @@ export async function editBridge(stored) {
   const place = stored ? null : await vhostField()
   const vhost = () => stored?.vhost ?? place?.value() ?? '/'
   const name = el('input', { required: true, value: stored?.name, spellcheck: 'false', autocomplete: 'off' })
-  const { filter: selector, ...rest } = stored?.value ?? {}
+  const { filter: selector, 'dest-rate': storedRate, 'dest-burst': storedBurst, ...rest } = stored?.value ?? {}
   spreadAwsKeys(rest)
   const [from, to] = [endFields('src', rest, vhost), endFields('dest', rest, vhost)]
   const fields = bodyFields(rest)
   const filter = el('input', { value: selector, placeholder: 'All messages', spellcheck: 'false' })
+  const rate = el('input', { type: 'number', min: 0.001, step: 'any', value: storedRate, placeholder: 'No limit' })
+  const burst = el('input', { type: 'number', min: 1, value: storedBurst, placeholder: 'A tenth of the rate' })
+  const limits = () => Object.fromEntries(Object.entries({ 'dest-rate': rate.value, 'dest-burst': burst.value })
+    .filter(([, text]) => text !== '').map(([key, text]) => [key, Number(text)]))
   const hasMore = Object.keys(rest).length > 0
   const more = jsonField('Other keys', { value: hasMore ? stringifyJson(rest, null, 2) : '', rows: 4,
     placeholder: '{"src-prefetch-count": 100}', hint: 'Any key of the bridges manual, as JSON.' })
   const body = (others = more.value() ?? {}) =>
-    ({ value: { ...others, ...from.read(others), ...to.read(others), ...fields.read(),
+    ({ value: { ...others, ...from.read(others), ...to.read(others), ...fields.read(), ...limits(),
       filter: filter.value || undefined } })
   const result = connectionTest()
   const test = button('Test connection', () => result.run(
@@ -223,8 +227,9 @@ export async function editBridge(stored) {
       place && row(field('Name', name), place.node),
       el('div', { class: 'bridge-ends' }, from.node, to.node),
       fields.node,
-      optional('Filter and advanced settings', hasMore || Boolean(selector),
-        field('Filter', filter, 'A JMS selector, such as region = \'eu\'.'), more.node),
+      optional('Filter and advanced settings', hasMore || Boolean(selector || storedRate),
+        field('Filter', filter, 'A JMS selector, such as region = \'eu\'.'),
+        row(field('Messages per second', rate, 'AWS IoT Core has a default limit.'), field('Burst', burst)), more.node),
       actions(test, el('small', {}, 'The bridge runs with your permissions.')), result.node,
     ],
     requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body(),

@@ -14,7 +14,8 @@ export function connectionTest() {
     try {
       const { source, destination, message } = await request()
       const ends = Object.entries({ Source: source, Destination: destination }).map(
-        ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected'))
+        ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected',
+          end.unchecked ? `. Not checked: ${end.unchecked}.` : ''))
       fill(node, ...ends, Boolean(message) && el('h3', {}, 'First message, as it would be sent'),
         Boolean(message) && codeBlock(stringifyJson(message, null, 2), 'first message'))
     } catch (error) {
