@@ -6,6 +6,7 @@ mod keys;
 mod links;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use isthmus_core::policy::Policies;
 use isthmus_model::{SettingKey, SettingKind, Table, Value};
@@ -35,6 +36,7 @@ pub(crate) fn convert(conversion: &mut Conversion) {
         for detail in effects::of(conversion, keys, &subscribed) {
             conversion.notify(keys.notice(Action::Review, detail));
         }
+        variables::pause(conversion, &key);
     }
     links::review(conversion);
 }
@@ -56,6 +58,9 @@ impl Conversion {
                     "It now retries a failed message until it expires. To keep dead-lettering it, \
                      set `to.max_receive_count = {EARLIER_RECEIVES_MAX}` in the configuration file."
                 );
+                self.notify(keys.notice(Action::Review, &detail));
+            }
+            if let Some(detail) = variables::effect(keys) {
                 self.notify(keys.notice(Action::Review, &detail));
             }
             for detail in effects::of(self, keys, &subscribed) {

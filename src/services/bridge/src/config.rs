@@ -165,7 +165,7 @@ impl Config {
                         return Err("is defined twice".to_owned());
                     }
                     self.allow(vhost, Trust::File, &definition)?;
-                    definition.check_loop(&earlier)?;
+                    definition.check_beside(&earlier)?;
                     earlier.push(definition);
                     Ok(())
                 });

@@ -172,6 +172,7 @@ mod tests {
         include_bytes!("../../../../tests/fuzz/seeds/bridge_input/fields.txt"),
         include_bytes!("../../../../tests/fuzz/seeds/bridge_input/cloud.txt"),
         br#"{"access_token":"a","token_type":"Bearer","expires_in":3600}"#,
+        b"src-protocol=sqs\nsrc-uri=https://sqs.eu-west-1.amazonaws.com/1/q\ndest-queue=${reply_to}",
         br#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#,
         b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
     ];

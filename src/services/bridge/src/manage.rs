@@ -314,7 +314,7 @@ impl Bridges {
         }
         if plan.mode.moves_messages() {
             let others = self.possible_loop(key, &cx.definition);
-            cx.definition.check_loop(&others).map_err(CommandError::Invalid)?;
+            cx.definition.check_beside(&others).map_err(CommandError::Invalid)?;
         }
         Ok(Some(plan))
     }

@@ -99,6 +99,11 @@ pub(super) fn of(
              deleting them. Set `dest-report-batch-item-failures` to false to ignore such reports.",
         ),
         (
+            source == "sqs" && is_to_local && may_name_queues(keys),
+            "A message that it sends to the default exchange now needs the owner's write permission \
+             on its queue, and is dead-lettered otherwise. Grant that permission.",
+        ),
+        (
             is_from_topic && !is_move && feeds_another_exchange(keys),
             "It now dead-letters a message that reaches no queue, instead of dropping it. Set \
              `unroutable` to `drop` if such messages are expected.",
@@ -106,6 +111,13 @@ pub(super) fn of(
     ];
     let of_release = of_release.into_iter().filter(|(applies, _)| is_old && *applies);
     effects.into_iter().filter_map(changed).chain(of_release.map(|(_, detail)| detail)).collect()
+}
+
+/// Release 0.5 reaches the default exchange from SQS only through a template.
+fn may_name_queues(keys: Keys<'_>) -> bool {
+    let is_template = |key| keys.text(key).is_some_and(|text| text.contains("${"));
+    keys.text("dest-exchange").is_some_and(|name| name.starts_with("${"))
+        && is_template("dest-exchange-key")
 }
 
 fn feeds_another_exchange(keys: Keys<'_>) -> bool {

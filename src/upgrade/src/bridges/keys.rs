@@ -46,6 +46,10 @@ impl<'s> Keys<'s> {
         })
     }
 
+    pub(super) fn all(self) -> impl Iterator<Item = &'s (String, Value)> {
+        self.definition.0.iter()
+    }
+
     pub(super) fn has(self, key: &str) -> bool {
         self.get(key).is_some()
     }

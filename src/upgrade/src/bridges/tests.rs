@@ -140,6 +140,32 @@ fn bridges_that_keep_what_they_used_to_drop_are_named() {
 }
 
 #[test]
+fn a_bridge_with_a_literal_variable_is_paused() {
+    let mode = |more| {
+        let keys = merged(json!({ "src-queue": "a", "dest-queue": "b" }), more);
+        let mut conversion = with_bridge(&[], keys.clone());
+        convert(&mut conversion);
+        let stored = convert::object(conversion.setting(&key()).expect("it stays"));
+        assert_eq!(stored["value"], keys);
+        (stored.get("mode").cloned(), converted(with_bridge(&[], keys), "dest-queue").1)
+    };
+    for more in [
+        json!({ "dest-queue": "${header.to}" }),
+        json!({ "src-queue": "${name}" }),
+        json!({ "dest-publish-properties": { "type": "${group}" } }),
+    ] {
+        assert_eq!(mode(more), (Some(json!("paused")), vec![Action::Pause]));
+    }
+    for more in [
+        json!({ "set-headers": { "to": "${group}" }, "dest-group": "${group}" }),
+        json!({ "dest-uri": "amqp://anna:${secret.far}@far" }),
+        json!({ "src-queue": "${name}", "migration": "${name}" }),
+    ] {
+        assert_eq!(mode(more), (None, vec![]));
+    }
+}
+
+#[test]
 fn a_local_redrive_policy_still_decides() {
     let limit = |more| {
         let mut conversion = with_bridge(&[Flag::AwsSemantics], lambda(more));

@@ -1,5 +1,6 @@
 //! What a bridge is to do: RabbitMQ's `shovel` parameter, with further protocols and keys.
 
+mod addresses;
 mod amqp10;
 mod aws;
 mod capabilities;
@@ -71,8 +72,8 @@ pub(crate) struct Definition {
     /// Whether a user has chosen that limit.
     pub(crate) sets_hops: bool,
     pub(crate) unroutable: Unroutable,
-    /// Whether it takes messages from SQS to a topic for each recipient, and may dead-letter them.
-    pub(crate) addresses_devices: bool,
+    /// Whether it dead-letters a message whose recipient is absent or full.
+    pub(crate) skips_recipients: bool,
     /// Whether it sends MQTT topics to SQS or SNS, whose messages have no field for the topic.
     pub(crate) adds_topic: bool,
     pub(crate) trusts_user_id: bool,
@@ -182,6 +183,8 @@ pub(crate) struct Changes {
     pub(crate) routing_key: Option<Template>,
     /// Whether the routing key for an exchange is written as an MQTT topic.
     pub(crate) has_topic: bool,
+    /// Whether the routing key is `dest-queue` with variables. Such a queue is never declared.
+    pub(crate) has_queue_template: bool,
     pub(crate) group: Option<Template>,
     /// Set if the destination has shards.
     pub(crate) partitioning: Option<Partitioning>,
@@ -331,6 +334,11 @@ impl Definition {
             _ => return None,
         };
         Some([from, to])
+    }
+
+    /// Refuses a bridge that cannot work beside `others`.
+    pub(crate) fn check_beside(&self, others: &[Definition]) -> Result<(), String> {
+        self.check_loop(others).and_then(|()| self.check_replies(others))
     }
 
     /// Refuses a bridge that, together with `others`, would move all messages of a queue in a circle.

@@ -11,6 +11,7 @@ use isthmus_mqtt::codec::topic::Filter;
 use isthmus_mqtt::convert::topic::swapped_text;
 use isthmus_selector::Selector;
 
+use super::addresses::{read_queue_template, refuse_variables};
 use super::capabilities::{DestinationCapabilities, SourceCapabilities};
 use super::declares_stream;
 use super::keys::{Keys, Spelling};
@@ -84,6 +85,7 @@ impl Definition {
         }
         let mut reader =
             Reader { keys: Keys::new(table, spelling), vhost, name, shown: Vec::new() };
+        refuse_variables(table, &reader.keys)?;
         let mut definition = reader.definition(kinds)?.plan_fields()?;
         reader.keys.finish()?;
         reader.keys.refuse_ignored()?;
@@ -168,10 +170,7 @@ impl Reader<'_> {
         };
         let hops = keys.number("hops", 0..=255)?;
         let unroutable = keys.word("unroutable", &policies)?;
-        let addresses_devices = matches!((&input, &output), (Input::Sqs(..), Output::Local(..)))
-            && matches!(unroutable, None | Some(Unroutable::DeadLetter))
-            && (changes.fixed_exchange() == Some(TOPIC_EXCHANGE) || changes.has_topic)
-            && changes.routing_key.as_ref().is_some_and(|key| key.constant().is_none());
+        let skips_recipients = changes.skips_recipients((&input, &output), unroutable);
         let adds_topic = match (&input, &output) {
             (Input::Local(_, from), Output::Aws(_, how)) if migration.is_none() => {
                 how.adds_marks && from.binding.as_ref().is_some_and(|it| it.0 == TOPIC_EXCHANGE)
@@ -196,7 +195,7 @@ impl Reader<'_> {
             hops: hops.unwrap_or(usual_hops) as usize,
             sets_hops: hops.is_some(),
             unroutable: unroutable.unwrap_or(usual_policy),
-            addresses_devices,
+            skips_recipients,
             adds_topic,
             trusts_user_id: matches!(output, Output::Amqp091(..)) && keys.flag("trust-user-id")?,
             dead_letter_queue: keys
@@ -512,14 +511,20 @@ impl Reader<'_> {
             return Ok(None);
         }
         let queue = self.queue("dest", name.unwrap_or_default(), is_local)?;
+        if read_queue_template(keys, changes)? {
+            return Ok(None);
+        }
         let needs_one = matches!(input, Input::Sqs(..) | Input::Kinesis(..) | Input::Amqp10(..));
+        // Tools write an empty text for each key that is not set.
+        let is_to_default = changes.exchange.is_some()
+            && changes.routing_key.as_ref().is_none_or(|key| key.constant() != Some(""));
         match (name, keys.name("dest-exchange")?) {
             (Some(name), None) => {
                 (changes.exchange, changes.routing_key) =
                     (Some(Template::literal("")), Some(Template::literal(name)));
                 Ok(Some(queue))
             }
-            (None, exchange) if exchange.is_some() || !needs_one => Ok(None),
+            (None, exchange) if exchange.is_some() || is_to_default || !needs_one => Ok(None),
             _ => Err(format!(
                 "set either {} or {}",
                 keys.spelt("dest-queue"),

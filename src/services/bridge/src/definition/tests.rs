@@ -86,6 +86,46 @@ fn s3_shares_only_an_endpoint_that_can_serve_it() {
 }
 
 #[test]
+fn variables_are_refused_where_they_would_be_literal() {
+    for pairs in [
+        "dest-queue=b src-queue=${group}",
+        "src-exchange=x src-exchange-key=${group}",
+        "src-queue=a dead-letter-queue=${group}",
+        "src-queue=a dest-super-stream=${group}",
+        "src-queue=a dest-uri=amqp://u:hush@h/${group}",
+        "src-queue=a dest-protocol=amqp10 dest-uri=amqp://h dest-address=${reply_to}",
+        &format!("{SQS}${{group}}"),
+        &format!("{SQS}q aws-access-key-id=${{secret.id}}"),
+    ] {
+        let key = pairs.rsplit(' ').next().and_then(|pair| pair.split('=').next()).expect("a key");
+        let error = read(pairs).err().unwrap_or_default();
+        assert!(error.starts_with(&format!("{key}: cannot contain ${{…}}")), "{pairs}: {error}");
+        assert!(!error.contains("hush"), "{error}");
+    }
+    valid("src-queue=a dest-uri=amqp://u:a${b}@h");
+}
+
+#[test]
+fn a_move_keeps_names_that_look_like_templates() {
+    let moved = valid("migration=m src-uri=amqp://h src-queue=${a.b} dest-queue=${a.b}");
+    assert!(matches!(moved.output, Output::Local(_, Some(queue)) if queue.name == "${a.b}"));
+}
+
+#[test]
+fn one_sqs_queue_has_the_replies_of_one_virtual_host() {
+    let replies = |queue, vhost| {
+        valid(&format!(
+            "src-protocol=sqs src-uri=https://sqs.eu-west-1.amazonaws.com/1/{queue} \
+             dest-uri=amqp:///{vhost} dest-queue=${{reply_to}}"
+        ))
+    };
+    let others = [replies("r", "a")];
+    assert!(replies("r", "b").check_beside(&others).is_err());
+    assert!(replies("r", "a").check_beside(&others).is_ok());
+    assert!(replies("s", "b").check_beside(&others).is_ok());
+}
+
+#[test]
 fn circles_of_queues_are_refused() {
     let bridge = |from, to| valid(&format!("src-queue={from} dest-queue={to}"));
     let others = [bridge("b", "c"), bridge("c", "b"), bridge("c", "d")];

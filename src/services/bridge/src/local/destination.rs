@@ -4,7 +4,7 @@
 //! when the source confirms the settlement. So the notes that a new session finds name exactly the
 //! messages that are stored here and may be delivered again.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use isthmus_model::{
 };
 use tokio::time::Instant;
 
+use super::recipients::Recipients;
 use super::{change, ensure_queue, super_stream};
 use crate::amqp091::head;
 use crate::context::Context;
@@ -48,6 +49,8 @@ struct LocalDestination {
     is_stream: bool,
     /// Whether all messages go to one exchange.
     has_exchange: bool,
+    /// Set if the queue that each message names is checked.
+    recipients: Option<Recipients>,
     /// All ids that have a note.
     noted: HashSet<Id>,
     /// Those of earlier sessions that have not come again.
@@ -74,6 +77,10 @@ pub(crate) async fn open(
         Some(name) => change(&client, TopologyChange::LookUpExchange { name: name.into() }).await?,
         None => {}
     }
+    let recipients = match cx.definition.checks_each_queue() {
+        true => Some(Recipients::open(cx, place).await?),
+        false => None,
+    };
     let mut notes = Vec::new();
     if !cx.is_test {
         notes = match client.open_bridge_session(&session_name(cx)).await {
@@ -98,6 +105,7 @@ pub(crate) async fn open(
         has_queue: queue.is_some(),
         is_stream,
         has_exchange: cx.definition.changes.fixed_exchange().is_some(),
+        recipients,
         noted: ids.iter().copied().collect(),
         inherited: newest.iter().copied().collect(),
         opened_at: Instant::now(),
@@ -248,12 +256,20 @@ impl LocalDestination {
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         let (encoding, count) = first_run(&self.cx, batch);
         let relay = address::relay(&self.cx);
+        let refusals = match &mut self.recipients {
+            Some(recipients) => recipients.refusals(&self.cx, &batch[..count]).await?,
+            None => HashMap::new(),
+        };
         for (message, verdict) in batch[..count].iter().zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable || self.is_stream);
             let may_be_known = message.redelivered || message.may_be_unflagged;
             if may_be_known && id.is_some_and(|id| self.inherited.remove(&id)) {
                 *verdict = Verdict::Known;
+            } else if message.exchange.is_empty()
+                && let Some(reason) = refusals.get(message.routing_key.as_str())
+            {
+                *verdict = Verdict::Rejected(reason.clone());
             } else if message.exchange.len() > 255
                 || message.routing_key.len() > usize::from(u16::MAX)
             {

@@ -3,6 +3,7 @@
 pub(crate) mod dead_letters;
 pub(crate) mod destination;
 pub(crate) mod parking;
+mod recipients;
 mod redriven;
 pub(crate) mod scheduled;
 pub(crate) mod source;

@@ -233,8 +233,7 @@ impl Pump<'_> {
         let (mut settled, mut rest) = (Vec::new(), Rest::default());
         let is_local = self.cx.definition.destination.is_local;
         let policy = self.cx.definition.unroutable;
-        // Waiting for one device would hold up the messages of all others.
-        let skips_devices = self.cx.definition.addresses_devices;
+        let skips_recipients = self.cx.definition.skips_recipients;
         let mut stats = self.cx.meter.lock();
         let counts = &mut stats.counts;
         for (mut message, verdict) in batch.into_iter().zip(verdicts) {
@@ -281,7 +280,7 @@ impl Pump<'_> {
                     (State::Unroutable, Unroutable::DeadLetter) => {
                         message.rejection = Some(failure.text.to_string());
                     }
-                    (State::Unroutable | State::Full, _) if skips_devices => {
+                    (State::Unroutable | State::Full, _) if skips_recipients => {
                         message.rejection = Some(failure.text.to_string());
                     }
                     (state, _) => {

@@ -14,6 +14,21 @@ use crate::transform::{PATH, TOPIC};
 /// Attributes that are needed to read the body, to know its sender or to end loops.
 const ESSENTIAL: [&str; 6] = [ENCODING, EMPTY_BODY, JMS_TYPE, PAYLOAD_SIZE, TOPIC, PATH];
 
+const REPLY_TO: &str = "JMS_SQSReplyToQueueName";
+const CORRELATION_ID: &str = "JMS_SQSCorrelationID";
+const MESSAGE_ID: &str = "Isthmus.MessageId";
+
+/// The attributes that the receiver of a request needs for its reply. A caller that sets no
+/// correlation ID expects its message ID back.
+fn needed_to_reply(attributes: &[Attribute<'_>]) -> &'static [&'static str] {
+    let has = |name: &str| attributes.iter().any(|each| each.name == name);
+    match (has(REPLY_TO), has(CORRELATION_ID)) {
+        (false, _) => &[],
+        (true, true) => &[REPLY_TO, CORRELATION_ID],
+        (true, false) => &[REPLY_TO, MESSAGE_ID],
+    }
+}
+
 /// The attributes that a message would have without limits.
 pub(super) struct Candidates<'m> {
     required: Vec<Attribute<'m>>,
@@ -56,11 +71,11 @@ impl Room<'_> {
     }
 
     /// Lower ranks get an attribute of their own first.
-    fn rank(&self, name: &str) -> u8 {
+    fn rank(&self, name: &str, for_reply: &[&str]) -> u8 {
         match name {
             PATH if self.how.overflow == Overflow::Pack => 4,
             _ if ESSENTIAL.contains(&name) => 0,
-            "JMS_SQSCorrelationID" | "JMS_SQSReplyToQueueName" => 1,
+            _ if name == CORRELATION_ID || for_reply.contains(&name) => 1,
             _ if self.is_listed(name) => 2,
             _ => 3,
         }
@@ -104,10 +119,12 @@ impl<'m> Candidates<'m> {
         let (had_path, mut is_trimmed) = (optional.iter().any(is_path), false);
         optional.retain(|each| how.adds_marks || each.name == BYTES_BODY);
         if how.overflow == Overflow::Drop && how.attributes.is_some() {
-            let is_wanted = |each: &Attribute<'_>| {
-                ESSENTIAL.contains(&&*each.name) || room.is_listed(&each.name)
-            };
             unpack_in(&mut required);
+            let for_reply = needed_to_reply(&required);
+            let is_wanted = |each: &Attribute<'_>| {
+                let name = &*each.name;
+                ESSENTIAL.contains(&name) || for_reply.contains(&name) || room.is_listed(name)
+            };
             is_trimmed = !required.iter().all(is_wanted);
             required.retain(is_wanted);
             optional.retain(is_wanted);
@@ -120,7 +137,8 @@ impl<'m> Candidates<'m> {
         let packs = how.overflow == Overflow::Pack && (is_packed || !fits);
         if packs || !fits {
             unpack_in(&mut required);
-            required.sort_by_key(|each| room.rank(&each.name));
+            let for_reply = needed_to_reply(&required);
+            required.sort_by_key(|each| room.rank(&each.name, for_reply));
         }
         if !packs {
             if !fits && how.overflow == Overflow::Refuse {
