@@ -75,6 +75,10 @@ def test_removing_personal_data(follow):
     follow(ROOT / "docs" / "guides" / "remove-personal-data.md")
 
 
+def test_replies_from_a_cloud_service(follow):
+    follow(ROOT / "docs" / "guides" / "cloud-replies.md")
+
+
 @pytest.mark.mosquitto
 def test_the_example_in_the_readme(follow, tmp_path):
     commands = (ROOT / "README.md").read_text().split("```sh\n")[2].split("```")[0]

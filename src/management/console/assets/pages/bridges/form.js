@@ -37,6 +37,7 @@ const [AWS, KINESIS, LAMBDA] = [['sqs', 'sns', 'kinesis', 'lambda'], ['kinesis']
 const HTTP = /** @type {Pick<Input, 'protocols' | 'end'>} */ ({ protocols: ['http'], end: 'dest' })
 const OAUTH = { ...HTTP, needs: 'oauth-token-uri' }
 const INSTEAD = 'Instead of a queue.'
+const OR_TEMPLATE = 'A name, or a template such as ${reply_to}, which delivers replies to their callers.'
 const READS_STREAM = /** @type {const} */ ({ key: 'consumer-args', end: 'src' })
 const STARTS = 'first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. ' +
   'Changing it discards the stored offset.'
@@ -77,8 +78,10 @@ const INPUTS = [
     example: '10' },
   { key: 'report-batch-item-failures', checked: false, label: 'Ignore batch item failures', protocols: LAMBDA,
     end: 'dest', type: 'flag', hint: 'Deletes the messages that the function reports as failed.' },
-  { key: 'queue', label: 'Queue', protocols: ['local'], suggests: 'queues' },
-  { key: 'queue', label: 'Queue', protocols: ['amqp091'] },
+  { key: 'queue', label: 'Queue', protocols: ['local'], end: 'src', suggests: 'queues' },
+  { key: 'queue', label: 'Queue', protocols: ['amqp091'], end: 'src' },
+  { key: 'queue', label: 'Queue', protocols: ['local'], end: 'dest', suggests: 'queues', hint: OR_TEMPLATE },
+  { key: 'queue', label: 'Queue', protocols: ['amqp091'], end: 'dest', hint: OR_TEMPLATE },
   { key: 'exchange', label: 'Exchange', protocols: ['local'], suggests: 'exchanges', hint: INSTEAD },
   { key: 'exchange', label: 'Exchange', protocols: ['amqp091'], hint: INSTEAD },
   { key: 'exchange-key', label: 'Routing key', protocols: ['local', 'amqp091'] },
