@@ -69,7 +69,7 @@ def home(cloud, tmp_path_factory):
     """The callers' broker, with the guide's bridges and its service."""
     directory = tmp_path_factory.mktemp("home")
     guide = Guide(cloud, directory)
-    with Site(directory / "data", {"listeners.stomp_dialect.any": "activemq"}) as site:
+    with Site(directory / "data", {"listeners.stomp_dialect": '{any = "activemq"}'}) as site:
         for heading in "The bridges", "Through SNS":
             guide.run(heading, f"http://127.0.0.1:{site.ports['http']}")
         with guide.service():

@@ -50,7 +50,7 @@ impl Recipients {
         let to_default = |it: &mut dyn Access| it.check(Action::Write, Resource::Exchange(""));
         let allowed = decide(&mut *self.access, to_default).await;
         allowed.map_err(|error| Failure::from(error).caused_by(Cause::Outage))?;
-        let internal = self.internal(cx, &names).await?;
+        let internal = internal_queues(cx, Arc::clone(&self.vhost), &names).await?;
         for name in names {
             let reason = if name.is_empty() {
                 Some("it has no reply address, or no other value for the queue's name".to_owned())
@@ -79,21 +79,20 @@ impl Recipients {
             Err(error) => Ok(Some(error.to_string())),
         }
     }
+}
 
-    /// Those of `names` that are internal queues.
-    async fn internal(
-        &self,
-        cx: &Context,
-        names: &HashSet<&str>,
-    ) -> Result<HashSet<String>, Failure> {
-        let vhost = Arc::clone(&self.vhost);
-        let mut names: HashSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let look = move |leader: &Leader<'_>| {
-            let topology = leader.dispatcher().topology();
-            names.retain(|name| topology.queue(&vhost, name).is_ok_and(|it| is_internal(&it.def)));
-            names
-        };
-        let deposed = || Failure::temporary("this node no longer leads").caused_by(Cause::Outage);
-        cx.shared.broker.inspect(look).await.ok_or_else(deposed)
-    }
+/// Those of `names` that are internal queues.
+async fn internal_queues(
+    cx: &Context,
+    vhost: Arc<str>,
+    names: &HashSet<&str>,
+) -> Result<HashSet<String>, Failure> {
+    let mut names: HashSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
+    let look = move |leader: &Leader<'_>| {
+        let topology = leader.dispatcher().topology();
+        names.retain(|name| topology.queue(&vhost, name).is_ok_and(|it| is_internal(&it.def)));
+        names
+    };
+    let deposed = || Failure::temporary("this node no longer leads").caused_by(Cause::Outage);
+    cx.shared.broker.inspect(look).await.ok_or_else(deposed)
 }
