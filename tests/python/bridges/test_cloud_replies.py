@@ -8,10 +8,10 @@ from queue import Queue
 
 import pika
 import pytest
-import stomp
 from proton import Message, byte
 
 import rawamqp10
+import stomp
 from cluster import STABLE_LEADER, Cluster
 from guides import ConfiguredSite, examples, replaced, shell
 from java import scenarios
