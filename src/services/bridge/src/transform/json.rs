@@ -27,15 +27,15 @@ const ENVELOPE: &str = "its body is an SNS envelope, which hides the fields of t
 /// The texts that templates get.
 pub(crate) type Values = Vec<(Arc<FieldPath>, String)>;
 
-pub(super) struct Filtered {
+pub(crate) struct Filtered {
     /// `None` if nothing has changed.
     pub(super) body: Option<Vec<u8>>,
-    pub(super) values: Values,
+    pub(crate) values: Values,
 }
 
 /// Applies `rule` to `body`, and reads what is `wanted` of the original. An error is the reason for a
 /// dead letter.
-pub(super) fn filter(
+pub(crate) fn filter(
     body: &[u8],
     rule: Option<&Rule>,
     wanted: Option<&Wanted>,
