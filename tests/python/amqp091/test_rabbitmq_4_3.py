@@ -67,7 +67,9 @@ def test_an_applied_plan_selects_4_3_on_a_running_broker(tmp_path):
         with pytest.raises(HTTPError, match="400"):
             api(broker, "global-parameters/rabbitmq_version", {"value": 4.3}, "PUT")
         url = f"http://127.0.0.1:{broker.ports['http']}"
-        subprocess.run([binary(), "migrate", "apply", source, "--url", url], check=True)
+        command = [binary(), "migrate", "apply", source, "--url", url]
+        applied = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert "Created 1 global parameter" in applied.stdout, applied.stderr
         assert survives_a_nack("earlier") and survives_a_nack("later")
         broker.restart()
         assert survives_a_nack("earlier")
