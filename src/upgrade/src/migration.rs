@@ -2,7 +2,6 @@
 //!
 //! Without the migration's setting, release 0.5 treats the moves as manual too.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_core::clients::ClientChange;
@@ -31,12 +30,31 @@ fn stored(ledger: &Ledger) -> Option<&Arc<Table>> {
     ledger.settings().get(&key()).filter(is_old)
 }
 
-/// `None` unless a migration is running.
-pub(crate) fn notice(ledger: &Ledger) -> Option<Notice> {
+/// None unless a migration is running.
+pub(crate) fn notices(ledger: &Ledger) -> Vec<Notice> {
     let is_running = |it: &&Arc<Table>| matches!(it.get("finished_ms"), None | Some(Value::Null));
-    let origin = stored(ledger).filter(is_running)?.get("origin").and_then(Value::as_str);
+    let Some(migration) = stored(ledger).filter(is_running) else { return Vec::new() };
+    let origin = migration.get("origin").and_then(Value::as_str);
     let object = format!("migration from {}", origin.unwrap_or_default());
-    Some(Notice { action: Action::Convert, object, detail: DETAIL.to_owned() })
+    let mut notices = vec![Notice { action: Action::Convert, object, detail: DETAIL.to_owned() }];
+    for (key, moves) in topic_moves(ledger) {
+        let relays = running_relays(ledger, &key.vhost, &moves);
+        for Relay { name, .. } in relays.iter().filter(|it| it.is_covered_by(&relays)) {
+            let detail = format!(
+                "The move of a wildcard also brings this topic, so its messages arrive twice. Run \
+                 `isthmus migrate finish '{name}' --vhost '{}' --force` after the upgrade.",
+                key.vhost
+            );
+            notices.push(Notice::new(Action::Review, "move", &key.vhost, name, detail));
+        }
+    }
+    notices
+}
+
+fn topic_moves(ledger: &Ledger) -> impl Iterator<Item = (&SettingKey, TopicMoves)> {
+    let progress = ledger.settings().of_kind(SettingKind::Progress);
+    let own = progress.filter(|(key, _)| TopicMoves::is_key(key));
+    own.map(|(key, table)| (key, TopicMoves::read(table)))
 }
 
 pub(crate) fn convert(ledger: &Ledger) -> Vec<Fact> {
@@ -44,12 +62,11 @@ pub(crate) fn convert(ledger: &Ledger) -> Vec<Fact> {
         return Vec::new();
     }
     let mut facts = vec![Fact::Setting { key: key(), value: None }];
-    let progress = ledger.settings().of_kind(SettingKind::Progress);
-    for (key, table) in progress.filter(|(key, _)| TopicMoves::is_key(key)) {
-        let mut moves = TopicMoves::read(table);
+    for (key, mut moves) in topic_moves(ledger) {
         // Nothing would start the moves that these subscriptions wait for.
         moves.awaited.clear();
-        complete_takeovers(&mut moves, &running_relays(ledger, &key.vhost));
+        let relays = running_relays(ledger, &key.vhost, &moves);
+        complete_takeovers(&mut moves, &relays);
         let value = (moves != TopicMoves::default()).then(|| Arc::new(moves.to_table()));
         facts.push(Fact::Setting { key: key.clone(), value });
     }
@@ -62,27 +79,44 @@ pub(crate) fn convert(ledger: &Ledger) -> Vec<Fact> {
     facts
 }
 
-/// The queues of the running bridges that forward topics to the old broker, with their binding keys.
-fn running_relays<'l>(ledger: &'l Ledger, vhost: &str) -> BTreeMap<Arc<str>, &'l str> {
+/// A running bridge that forwards a topic to the old broker.
+struct Relay<'l> {
+    queue: Arc<str>,
+    /// That of its move.
+    name: &'l str,
+    binding_key: &'l str,
+}
+
+impl Relay<'_> {
+    fn is_covered_by(&self, all: &[Relay<'_>]) -> bool {
+        let own = self.binding_key;
+        all.iter().any(|wide| wide.binding_key != own && covers(wide.binding_key, own))
+    }
+}
+
+fn running_relays<'l>(ledger: &'l Ledger, vhost: &str, moves: &TopicMoves) -> Vec<Relay<'l>> {
     let all = ledger.settings().of_kind(SettingKind::ComponentParameter);
     all.filter_map(|(key, table)| {
-        let (_, name) = key.component_and_name().filter(|it| it.0 == "shovel")?;
+        let (_, bridge) = key.component_and_name().filter(|it| it.0 == "shovel")?;
         let Value::Map(keys) = table.get("value")? else { return None };
-        let topics = keys.get("src-exchange-key")?.as_str()?;
+        let relay = Relay {
+            queue: format!("bridge.{bridge}").into(),
+            name: keys.get("migration")?.as_str()?,
+            binding_key: keys.get("src-exchange-key")?.as_str()?,
+        };
         let runs = *key.vhost == *vhost && table.get("mode")?.as_str() == Some("running");
-        runs.then(|| (format!("bridge.{name}").into(), topics))
+        (runs && moves.relays.contains(&relay.queue)).then_some(relay)
     })
     .collect()
 }
 
 /// The move of a wildcard took no messages until it replaced the moves of the topics that it covers.
-fn complete_takeovers(moves: &mut TopicMoves, running: &BTreeMap<Arc<str>, &str>) {
-    let relays: Vec<_> = running.iter().filter(|it| moves.relays.contains(it.0)).collect();
-    for (relay, key) in &relays {
-        if relays.iter().any(|(_, wide)| wide != key && covers(wide, key)) {
-            moves.closed.insert(Arc::clone(relay));
+fn complete_takeovers(moves: &mut TopicMoves, relays: &[Relay<'_>]) {
+    for relay in relays {
+        if relay.is_covered_by(relays) {
+            moves.closed.insert(Arc::clone(&relay.queue));
         } else {
-            moves.closed.remove(*relay);
+            moves.closed.remove(&relay.queue);
         }
     }
 }
@@ -123,7 +157,7 @@ mod tests {
     fn only_a_migration_of_release_0_5_is_removed() {
         let outcome = |fields| {
             let ledger = ledger(vec![setting(key(), &fields)]);
-            (convert(&ledger).len(), notice(&ledger).is_some())
+            (convert(&ledger).len(), !notices(&ledger).is_empty())
         };
         assert_eq!(outcome(json!({ "hold_seconds": 30, "finished_ms": null })), (1, true));
         assert_eq!(outcome(json!({ "hold_seconds": 30, "finished_ms": 1 })), (1, false));
@@ -133,7 +167,8 @@ mod tests {
     #[test]
     fn topics_withhold_nothing_afterwards() {
         let back = |name, key| {
-            let fields = json!({ "mode": "running", "value": { "src-exchange-key": key } });
+            let value = json!({ "migration": format!("topic://{name}"), "src-exchange-key": key });
+            let fields = json!({ "mode": "running", "value": value });
             setting(SettingKey::parameter("/", "shovel", name), &fields)
         };
         let topics = json!({
@@ -148,6 +183,8 @@ mod tests {
             back("wide", "news.#"),
             back("other", "prices"),
         ]);
+        let [_, covered] = &notices(&ledger)[..] else { panic!("not two notices") };
+        assert!(covered.detail.contains("finish 'topic://narrow' --vhost '/' --force"));
         let facts = convert(&ledger);
         ledger.apply(&LogEntry { time: Time(2), facts });
         let moves = TopicMoves::read(ledger.settings().get(&TopicMoves::key("/")).expect("kept"));

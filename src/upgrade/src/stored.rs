@@ -122,7 +122,7 @@ impl Conversion {
             }
         }
         conversion.run();
-        if let Some(notice) = migration::notice(ledger) {
+        for notice in migration::notices(ledger) {
             conversion.notify(notice);
         }
         conversion

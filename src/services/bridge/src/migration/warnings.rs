@@ -38,11 +38,6 @@ pub(super) fn of(moves: &[&Move], survey: &Survey, topology: Option<&Topology>) 
              moved. Run `isthmus migrate move NAME --from URI --management URL`",
         ),
         (
-            covered_topics(moves),
-            "the move of a wildcard also brings these topics, so their messages can arrive twice. Run \
-             `isthmus migrate finish NAME --force`",
-        ),
-        (
             not_forwarded(moves, survey),
             "consumers at the old broker do not receive what is published here. `isthmus migrate \
              prepare` forwards queues and topics; move the consumers of streams, temporary queues \
@@ -115,17 +110,6 @@ fn unmoved_subscriptions(moves: &[&Move], survey: &Survey, here: &Topology) -> B
         all.remove(&each.name);
     }
     all
-}
-
-/// Only a migration of release 0.5 can have left such moves.
-fn covered_topics(moves: &[&Move]) -> BTreeSet<String> {
-    let running = moves.iter().filter(|it| it.kind() == Kind::Topic && it.forward.is_running());
-    let all: Vec<_> = running.filter_map(|it| Some((&it.name, it.topics().pop()?))).collect();
-    let wildcards: Vec<_> =
-        all.iter().map(|it| &it.1).filter(|it| it.contains(['*', '#'])).collect();
-    let is_covered =
-        |key: &String| wildcards.iter().any(|it| *it != key && topics::covers(it, key));
-    all.iter().filter(|it| is_covered(&it.1)).map(|it| it.0.clone()).collect()
 }
 
 /// The queues, streams and topics that are consumed at the old broker, and have no bridge to it.
