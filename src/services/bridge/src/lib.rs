@@ -27,6 +27,7 @@ mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
 mod http;
+mod index;
 mod lanes;
 mod link;
 mod local;

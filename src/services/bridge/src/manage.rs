@@ -1,6 +1,6 @@
 //! What operators do to bridges. Callers have checked that the user may manage the virtual host.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
-use crate::definition::{Definition, Input, Output, migration};
+use crate::definition::{Definition, Input, Output};
 use crate::end::Failure;
 use crate::existence::{Unchecked, check_source, unchecked_at};
 use crate::message::text_of;
@@ -76,15 +76,6 @@ impl FromStr for Action {
 
 fn not_found(Key { vhost, name }: &Key) -> CommandError {
     CommandError::NotFound(format!("no bridge '{name}' in vhost '{vhost}'"))
-}
-
-/// The queue of a move's bridge that has the same name at both ends.
-fn moved_queue(definition: &Value) -> Option<&str> {
-    let Value::Map(keys) = definition else { return None };
-    let name = keys.get(migration::NAME)?.as_str()?;
-    let has_name = |key: &&str| keys.get(key).and_then(Value::as_str) == Some(name);
-    let ends = [["src-queue", "src-address"], ["dest-queue", "dest-address"]];
-    ends.iter().all(|end| end.iter().any(has_name)).then_some(name)
 }
 
 /// A new running bridge of `user`, who cannot read its secrets.
@@ -322,18 +313,18 @@ impl Bridges {
     /// The running bridges that could form a loop with `new`. The move of a queue keeps its name, so
     /// it is read only if another bridge names that queue.
     fn possible_loop(&self, key: &Key, new: &Definition) -> Vec<Definition> {
-        let read = |plans: BTreeMap<Key, Plan>| -> Vec<Definition> {
-            let moving = plans.iter().filter(|it| it.0 != key && it.1.mode.moves_messages());
-            let config = &self.shared.config;
-            moving
-                .filter_map(|(key, it)| config.read(&key.vhost, &key.name, &it.value).ok())
-                .collect()
+        let shared = &self.shared;
+        let read = |other: Key| {
+            let plan =
+                shared.plan(&other).filter(|it| other != *key && it.mode.moves_messages())?;
+            shared.config.read(&other.vhost, &other.name, &plan.value).ok()
         };
-        let mut others = read(self.shared.plans_except(|value| moved_queue(value).is_some()));
+        let ordinary = shared.bridges_moving(None).into_iter().chain(shared.configured_keys());
+        let mut others: Vec<_> = ordinary.filter_map(read).collect();
         let ends = others.iter().chain([new]).filter_map(Definition::queues).flatten();
         let named: HashSet<String> = ends.map(|(_, queue)| queue).collect();
-        let is_skipped = |value: &Value| moved_queue(value).is_none_or(|it| !named.contains(it));
-        others.extend(read(self.shared.plans_except(is_skipped)));
+        let moves = named.iter().flat_map(|queue| shared.bridges_moving(Some(queue.as_str())));
+        others.extend(moves.filter_map(read));
         others
     }
 

@@ -167,6 +167,12 @@ impl Key {
         Key { vhost: vhost.into(), name: name.into() }
     }
 
+    /// `None` unless `setting` is the parameter of a bridge.
+    pub(crate) fn of_parameter(setting: &SettingKey) -> Option<Key> {
+        let (component, name) = setting.component_and_name()?;
+        (component == COMPONENT).then(|| Key::new(&setting.vhost, name))
+    }
+
     pub(crate) fn setting(&self, is_configured: bool) -> SettingKey {
         let Key { vhost, name } = self;
         if is_configured {
@@ -242,42 +248,30 @@ impl Shared {
         Some(Plan::read(&table, configured.map(|each| &each.value)))
     }
 
+    /// The bridges of the configuration file.
+    pub(crate) fn configured_keys(&self) -> impl Iterator<Item = Key> {
+        self.config.bridges.iter().map(|each| Key::new(&each.vhost, &each.name))
+    }
+
     /// All bridges.
     pub(crate) fn plans(&self) -> BTreeMap<Key, Plan> {
-        self.plans_except(|_| false)
-    }
-
-    /// How many bridges there are.
-    pub(crate) fn bridge_count(&self) -> usize {
-        let configured = self.config.bridges.iter();
-        let own =
-            configured.filter(|it| !self.has_parameter(&Key::new(&it.vhost, &it.name))).count();
-        own + parameters(&self.broker.settings().borrow()).count()
-    }
-
-    /// All bridges, without the parameters whose definition `is_skipped`. Those are not decrypted.
-    pub(crate) fn plans_except(&self, is_skipped: impl Fn(&Value) -> bool) -> BTreeMap<Key, Plan> {
         let settings = self.broker.settings().borrow().clone();
-        let stored =
-            settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| match key
-                .component_and_name()?
-            {
-                (COMPONENT, name) if !table.get(VALUE).is_some_and(&is_skipped) => {
-                    Some(Key::new(&key.vhost, name))
-                }
-                _ => None,
-            });
-        let configured = self.config.bridges.iter().map(|each| Key::new(&each.vhost, &each.name));
-        stored.chain(configured).filter_map(|key| self.plan(&key).map(|plan| (key, plan))).collect()
+        let all = settings.of_kind(SettingKind::ComponentParameter);
+        let keys = all.filter_map(|(key, _)| Key::of_parameter(key)).chain(self.configured_keys());
+        keys.filter_map(|key| self.plan(&key).map(|plan| (key, plan))).collect()
     }
 
     /// The cluster's id for loop detection and deduplication, made when it is first needed.
     pub(crate) async fn origin(&self) -> Result<String, CommandError> {
-        let _changing = self.changing.lock().await;
-        let key = SettingKey::global(SettingKind::Parameter, ORIGIN);
-        if let Some(id) = origin(&self.broker.settings().borrow()) {
+        let stored = || origin(&self.broker.settings().borrow());
+        if let Some(id) = stored() {
             return Ok(id);
         }
+        let _changing = self.changing.lock().await;
+        if let Some(id) = stored() {
+            return Ok(id);
+        }
+        let key = SettingKey::global(SettingKind::Parameter, ORIGIN);
         let id = format!("{:032x}", u128::from_le_bytes(self.env.random()));
         let table = Table(vec![(VALUE.to_owned(), Value::String(id.clone()))]);
         self.broker.operator().await?.set(key, Some(table)).await?;

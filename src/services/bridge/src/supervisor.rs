@@ -16,6 +16,7 @@ use tracing::Instrument;
 
 use crate::aws::outbound::late_ids;
 use crate::config::Config;
+use crate::index::{Index, changed_bridges};
 use crate::meter::{Meter, State};
 use crate::migration::compare::Comparisons;
 use crate::migration::rehearsal::Rehearsals;
@@ -27,6 +28,9 @@ use crate::worker::Worker;
 
 /// How long a broker that stops waits for its bridges.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How often all bridges are compared with their definitions, whatever has changed.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often expired deduplication ids are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -48,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Held while a part of an MQTT import is stored.
     pub(crate) importing: tokio::sync::Mutex<()>,
+    pub(crate) index: Mutex<Index>,
     pub(crate) surveys: Surveys,
     pub(crate) comparisons: Comparisons,
 }
@@ -110,9 +115,17 @@ impl LeaderService for Supervisor {
             // If this fails, the next leader tries again.
             checkpoint::remove_orphans(&self.0.shared).await.ok();
             let mut swept_at = Instant::now();
+            // The settings of the last round, and when all bridges were last reconciled.
+            let (mut seen, mut reconciled_at) = (None, Instant::now());
             loop {
-                let began = Instant::now();
-                self.0.reconcile();
+                let (began, now) = (Instant::now(), settings.borrow_and_update().clone());
+                let recent = seen.take().filter(|_| reconciled_at.elapsed() < RECONCILE_INTERVAL);
+                let only = recent.and_then(|seen| changed_bridges(&now, &seen));
+                self.0.reconcile_only(only.as_deref(), None);
+                seen = Some(now);
+                if only.is_none() {
+                    reconciled_at = began;
+                }
                 // If this fails, the next round tries again.
                 self.0.review_topic_moves().await.ok();
                 let took = began.elapsed();
@@ -121,11 +134,11 @@ impl LeaderService for Supervisor {
                     swept_at = Instant::now();
                 }
                 // The directory of users may follow the settings a moment later.
-                let changed = tokio::time::timeout(Duration::from_secs(5), settings.changed());
+                let changed = tokio::time::timeout(RECONCILE_INTERVAL, settings.changed());
                 if matches!(changed.await, Ok(Err(_))) {
                     return;
                 }
-                // An import changes thousands of settings in a row, and each round reads all bridges.
+                // An import changes thousands of settings in a row, and a round may read all bridges.
                 let pause = (took * 10).clamp(Duration::from_millis(20), Duration::from_secs(1));
                 tokio::time::sleep(pause).await;
             }
@@ -169,6 +182,7 @@ impl Bridges {
             endpoint: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
             importing: tokio::sync::Mutex::default(),
+            index: Mutex::default(),
             surveys: Surveys::default(),
             comparisons: Comparisons::default(),
         };

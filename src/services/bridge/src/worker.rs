@@ -132,6 +132,8 @@ impl Worker {
     /// Stores what the next leader needs, every second.
     async fn keep_record(&self, cx: &Context, plan: &Plan) -> ! {
         let end_ms = cx.definition.lifetime.map(|span| cx.defined_ms + span.as_millis() as u64);
+        // Reading the stored halt would decrypt the definition every second.
+        let mut stored_halt = None;
         loop {
             sleep(Duration::from_secs(1)).await;
             let is_over = end_ms.is_some_and(|end_ms| cx.env().now_ms() >= end_ms);
@@ -141,7 +143,12 @@ impl Worker {
             if plan.is_move() {
                 // A crash also ends the connection, and leaves no time to store this.
                 let halt = self.meter.deliveries.lock().after_crash();
-                self.record_halt(plan, halt.as_ref()).await.ok();
+                let text = halt.as_ref().map(|failure| Arc::clone(&failure.text));
+                if stored_halt.as_ref() != Some(&text)
+                    && self.record_halt(plan, halt.as_ref()).await.is_ok()
+                {
+                    stored_halt = Some(text);
+                }
             }
         }
     }

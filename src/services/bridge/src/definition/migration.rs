@@ -9,6 +9,7 @@ pub(crate) const IS_ROLLBACK: &str = "migration-rollback";
 pub(crate) const ROLLBACK_IDS: &str = "migration-rollback-ids";
 pub(crate) const MANAGEMENT: &str = "migration-management-uri";
 pub(crate) const RECONCILE: &str = "migration-reconcile-retained";
+pub(crate) const CHECKS_REPLIES: &str = "migration-check-replies";
 pub(crate) const PROTOCOL: &str = "migration-protocol";
 pub(crate) const DELIVERY_LIMIT: &str = "migration-delivery-limit";
 pub(crate) const STREAM_PORT: &str = "migration-stream-port";
@@ -71,6 +72,8 @@ pub(crate) struct Migration {
     pub(crate) reconciles_retained: bool,
     /// The operator has disabled that, because a second connection would end the move's session.
     pub(crate) has_one_client_id: bool,
+    /// Otherwise a move from RabbitMQ also forwards the requests that cannot be answered here.
+    pub(crate) checks_replies: bool,
     /// The operator's choice for messages that go back to ActiveMQ.
     pub(crate) rollback_ids: Option<MessageIds>,
     /// The old broker's management API.
@@ -86,11 +89,16 @@ impl Migration {
         if reconciles_retained && keys.text("src-protocol")? != Some("mqtt") {
             return Err(keys.error(RECONCILE, "is only for moves from an MQTT broker"));
         }
+        let names_replies = keys.get(CHECKS_REPLIES).is_some();
+        if names_replies && keys.text("src-protocol")? != Some("amqp091") {
+            return Err(keys.error(CHECKS_REPLIES, "is only for moves from RabbitMQ"));
+        }
         Ok(Some(Migration {
             name: name.to_owned(),
             is_rollback: keys.flag(IS_ROLLBACK)?,
             reconciles_retained,
             has_one_client_id: !reconciles_retained && keys.get(RECONCILE).is_some(),
+            checks_replies: !names_replies || keys.flag(CHECKS_REPLIES)?,
             rollback_ids: match keys.text("src-protocol")? {
                 Some("openwire") => MessageIds::read(keys, ROLLBACK_IDS)?,
                 _ => None,

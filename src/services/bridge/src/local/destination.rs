@@ -26,6 +26,7 @@ use crate::definition::{Place, Queue};
 use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
+use crate::migration::requests::ReplyQueues;
 use crate::migration::{address, replaced};
 use crate::mqtt::qos0;
 use crate::openwire;
@@ -56,6 +57,7 @@ struct LocalDestination {
     /// Those of earlier sessions that have not come again.
     inherited: HashSet<Id>,
     opened_at: Instant,
+    reply_queues: ReplyQueues,
 }
 
 fn session_name(cx: &Context) -> String {
@@ -109,6 +111,7 @@ pub(crate) async fn open(
         noted: ids.iter().copied().collect(),
         inherited: newest.iter().copied().collect(),
         opened_at: Instant::now(),
+        reply_queues: ReplyQueues::default(),
     };
     destination.forget(oldest);
     Ok(Box::new(destination))
@@ -260,7 +263,8 @@ impl LocalDestination {
             Some(recipients) => recipients.refusals(&self.cx, &batch[..count]).await?,
             None => HashMap::new(),
         };
-        for (message, verdict) in batch[..count].iter().zip(verdicts) {
+        let mut unanswerable = self.reply_queues.refusals(&self.cx, &batch[..count]).await?;
+        for (at, (message, verdict)) in batch[..count].iter().zip(verdicts).enumerate() {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable || self.is_stream);
             let may_be_known = message.redelivered || message.may_be_unflagged;
@@ -270,6 +274,8 @@ impl LocalDestination {
                 && let Some(reason) = refusals.get(message.routing_key.as_str())
             {
                 *verdict = Verdict::Rejected(reason.clone());
+            } else if let Some(reason) = unanswerable.remove(&at) {
+                *verdict = Verdict::Rejected(reason);
             } else if message.exchange.len() > 255
                 || message.routing_key.len() > usize::from(u16::MAX)
             {

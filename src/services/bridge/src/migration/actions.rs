@@ -299,6 +299,14 @@ impl Acting<'_> {
                 self.stop_to_turn(&found.forward, found.remote_ends().0, is_forced).await?;
                 self.forget_ids(&found.forward).await?;
             }
+            Kind::Subscriptions if !is_forced && found.forward.is_running() => {
+                self.stop(&found.forward).await?;
+                // Messages may have arrived since the first check.
+                if let Err(refusal) = self.refuse_harm(found, Turn::Back).await {
+                    self.act(&found.forward.key.name, Action::Resume).await?;
+                    return Err(refusal);
+                }
+            }
             _ => self.stop(&found.forward).await?,
         }
         self.run_back(found).await

@@ -10,7 +10,7 @@ use isthmus_model::{BindingDef, CommandError, Destination, ExchangeKind};
 
 use super::actions::Acting;
 use super::survey::{self, Counter, Survey, Terms};
-use super::{Move, names, topics};
+use super::{Kind, Move, names, requests, topics};
 use crate::context::Context;
 use crate::definition::Input;
 use crate::stored::Owner;
@@ -101,6 +101,8 @@ pub(super) struct Turning<'a> {
     pub(super) survey: Option<&'a Survey>,
     /// Only for a move that is being defined.
     pub(super) terms: Option<&'a Terms>,
+    /// Whether the check must leave the messages at the old broker untouched.
+    pub(super) is_preview: bool,
 }
 
 impl Move {
@@ -117,15 +119,51 @@ impl Turning<'_> {
         if self.found.is_some_and(|it| it.has_taken(self.turn)) {
             return None;
         }
+        if let Some(found) = self.found.filter(|it| it.kind() == Kind::Subscriptions) {
+            return self.of_subscriptions(found).await;
+        }
+        let here = self.receivers_of(self.name).await;
         let of_routing = match self.cx.definition.input {
             Input::OpenWire(..) => self.of_virtual_destination().or_else(|| self.of_replies()),
-            Input::Amqp091(..) => self.of_shard().or_else(|| self.of_broadcast()),
+            Input::Amqp091(..) => self.of_shard(&here).or_else(|| self.of_broadcast()),
             _ => return None,
         };
-        match of_routing {
-            None => self.of_delivery().await,
+        if of_routing.is_some() {
+            return of_routing;
+        }
+        match self.of_delivery(&here).await {
+            // This comes last, because it may look at a message.
+            None => self.of_requests().await,
             harm => harm,
         }
+    }
+
+    /// The rollback of durable subscriptions only pauses their move.
+    async fn of_subscriptions(&self, found: &Move) -> Option<String> {
+        if self.turn != Turn::Back {
+            return None;
+        }
+        let (mut messages, mut consumers) = (0, 0);
+        for queue in found.local_queues() {
+            let here = self.receivers_of(queue).await;
+            (messages, consumers) = (messages + here.messages, consumers + here.consumers);
+        }
+        let what = match (messages, consumers) {
+            (0, 0) => return None,
+            (0, _) => {
+                "its subscriber is still connected here, and what arrives for it here".to_owned()
+            }
+            _ => format!("its subscriptions have {messages} messages here, which"),
+        };
+        Some(format!(
+            "{what} cannot go back, so the subscriber would miss messages or get them out of order; \
+             stop its publishers, let it consume its messages here, and disconnect it first"
+        ))
+    }
+
+    async fn of_requests(&self) -> Option<String> {
+        self.survey.filter(|it| self.turn == Turn::Forward && it.may_have_callers)?;
+        requests::harm_to_first(self.cx, self.is_preview).await
     }
 
     fn of_virtual_destination(&self) -> Option<String> {
@@ -151,22 +189,38 @@ impl Turning<'_> {
         ))
     }
 
-    fn of_shard(&self) -> Option<String> {
+    /// The hash exchange that the queue is a shard of.
+    fn hash_exchange(&self) -> Option<&str> {
+        let mut bindings = self.layout.bindings(&self.cx.vhost, self.name).into_iter();
+        let (binding, _) = bindings.find(|(_, kind)| {
+            matches!(kind, ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash)
+        })?;
+        Some(&binding.source)
+    }
+
+    fn of_shard(&self, here: &Receivers) -> Option<String> {
+        let exchange = self.hash_exchange()?;
         let has_publishers = self.survey.and_then(Survey::has_publishers);
         let is_split = match self.turn {
             Turn::Prepare => has_publishers != Some(false),
-            Turn::Forward => has_publishers == Some(true),
-            Turn::Back => false,
+            Turn::Forward | Turn::Back => has_publishers == Some(true),
         };
-        let bindings = self.layout.bindings(&self.cx.vhost, self.name);
-        let (binding, _) = bindings.into_iter().find(|(_, kind)| {
-            is_split && matches!(kind, ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash)
-        })?;
+        let harm = if is_split {
+            "two consumers would process one key; stop the publishers at the old broker and empty \
+             the shards first"
+                .to_owned()
+        } else if self.turn == Turn::Back && here.messages > 0 {
+            format!(
+                "new messages in other shards would overtake the {} that wait here; stop the \
+                 publishers and let the consumers here empty the shards first",
+                here.messages
+            )
+        } else {
+            return None;
+        };
         Some(format!(
-            "it is a shard of the hash exchange '{}', which assigns keys differently at each \
-             broker, so two consumers would process one key; stop the publishers at the old broker \
-             and empty the shards first",
-            binding.source
+            "it is a shard of the hash exchange '{exchange}', which assigns keys differently at each \
+             broker, so {harm}"
         ))
     }
 
@@ -186,8 +240,8 @@ impl Turning<'_> {
     }
 
     /// The harm to a queue whose consumers depend on one broker for order or selection.
-    async fn of_delivery(&self) -> Option<String> {
-        let (here, name) = (self.receivers_here().await, self.name);
+    async fn of_delivery(&self, here: &Receivers) -> Option<String> {
+        let name = self.name;
         let consumers = self.survey.iter().flat_map(|it| &it.queue_consumers);
         let old: Vec<_> = consumers.filter(|it| it.consumes(name)).collect();
         let is_jms = matches!(self.cx.definition.input, Input::OpenWire(..));
@@ -199,6 +253,7 @@ impl Turning<'_> {
                     || self.survey.is_some_and(|it| it.grouped.contains(name)),
                 "message groups",
             ),
+            (!is_jms && self.hash_exchange().is_some(), "the keys of a hash exchange"),
         ];
         let order = orders.into_iter().find(|it| it.0).map(|it| it.1);
         if order.is_none() && !here.is_selective && !old.iter().any(|it| it.is_selective) {
@@ -245,9 +300,9 @@ impl Turning<'_> {
         }
     }
 
-    async fn receivers_here(&self) -> Receivers {
+    async fn receivers_of(&self, queue: &str) -> Receivers {
         let found = async {
-            let id = self.layout.topology.queue(&self.cx.vhost, self.name).ok()?.id;
+            let id = self.layout.topology.queue(&self.cx.vhost, queue).ok()?.id;
             let broker = &self.cx.shared.broker;
             broker.inspect(move |leader| leader.dispatcher().receivers_of(id)).await?
         };
@@ -285,15 +340,23 @@ impl Acting<'_> {
         for is_confirming in [false, true] {
             let surveyed = match management {
                 Some((uri, of)) if is_confirming => {
-                    Some(survey::fresh(&bridges.shared, self.vhost, uri, of).await)
+                    Some(survey::current(&bridges.shared, self.vhost, uri, of).await)
                 }
                 Some((uri, of)) => Some(survey::recent(&bridges.shared, self.vhost, uri, of).await),
                 None => None,
             };
             // A rollback must not depend on the old broker's management API.
             let survey = surveyed.as_deref().and_then(|it| it.as_ref().ok());
-            let turning =
-                Turning { turn, name, cx, found: Some(found), layout, survey, terms: None };
+            let turning = Turning {
+                turn,
+                name,
+                cx,
+                found: Some(found),
+                layout,
+                survey,
+                terms: None,
+                is_preview: false,
+            };
             harm = turning.harm().await;
             if harm.is_none() {
                 break;

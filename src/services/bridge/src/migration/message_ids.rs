@@ -53,7 +53,7 @@ impl Acting<'_> {
         // One request prepares many moves.
         let surveyed = match found.is_prepared() {
             true => survey::recent(shared, self.vhost, uri, of).await,
-            false => survey::fresh(shared, self.vhost, uri, of).await,
+            false => survey::current(shared, self.vhost, uri, of).await,
         };
         surveyed.as_ref().as_ref().is_ok_and(|survey| found.has_stomp_consumer(survey))
     }

@@ -19,6 +19,7 @@ mod message_ids;
 pub mod old_broker;
 pub(crate) mod rehearsal;
 pub(crate) mod replaced;
+pub(crate) mod requests;
 mod retained;
 mod start;
 mod status;

@@ -225,7 +225,9 @@ impl Acting<'_> {
         }
         bridges.change(self.user, self.operator, &Key::new(self.vhost, bridge), action).await?;
         let has_topics = is_topic || bridges.shared.setting(&TopicMoves::key(self.vhost)).is_some();
-        if is_defined && has_topics {
+        // The setting is derived from the bridges forward.
+        let is_back = bridge.starts_with(&bridge_name("", true));
+        if is_defined && has_topics && (is_topic || !is_back) {
             bridges.update_topic_moves(self.vhost, |_| {}).await
         } else {
             Ok(())

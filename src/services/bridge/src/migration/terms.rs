@@ -121,8 +121,8 @@ impl Starting<'_> {
         let key = Key::new(self.acting.vhost, &bridge_name(name, false));
         let definition = Value::Map(convert::table(keys.clone()));
         let cx = self.acting.bridges.trial(self.acting.user, &key, definition).await?;
-        let expires = rabbitmq::does_first_expire(&cx).await;
-        expires.map_err(|failure| {
+        let first = rabbitmq::first_properties(&cx).await;
+        first.map(|it| it.is_some_and(|it| it.expiry_ms.is_some())).map_err(|failure| {
             CommandError::Invalid(format!(
                 "cannot check whether it is a retry queue ({}); move it by name",
                 failure.text

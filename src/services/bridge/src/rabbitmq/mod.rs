@@ -13,6 +13,7 @@ mod stream;
 
 use std::sync::Arc;
 
+use isthmus_model::Properties;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use self::audience::Audience;
@@ -127,12 +128,12 @@ pub(crate) async fn open(
     queue::open(cx, reading, (uris, from), connection, backlog).await
 }
 
-/// Whether the first message of the source queue has an expiration. It stays there.
-pub(crate) async fn does_first_expire(cx: &Context) -> Result<bool, Failure> {
-    let Input::Amqp091(uris, from) = &cx.definition.input else { return Ok(false) };
+/// The properties of the first message of the source queue. It stays there, and counts as redelivered.
+pub(crate) async fn first_properties(cx: &Context) -> Result<Option<Properties>, Failure> {
+    let Input::Amqp091(uris, from) = &cx.definition.input else { return Ok(None) };
     let mut connection = Connection::open(cx, uris).await?;
     let count = connection.ensure_queue(&from.queue, true).await?.min(1);
     let first = readers::fetch(&mut connection, &from.queue.name, count as u16).await?.pop();
     connection.close().await?;
-    Ok(first.is_some_and(|it| isthmus_amqp091::convert::to_neutral(&it.head).expiry_ms.is_some()))
+    Ok(first.map(|it| isthmus_amqp091::convert::to_neutral(&it.head)))
 }

@@ -60,6 +60,7 @@ impl Starting<'_> {
             layout,
             survey: self.survey,
             terms: Some(terms),
+            is_preview: self.request.preview,
         };
         turning.harm().await.map_or(Ok(()), |harm| Err(refusal(&harm)))
     }

@@ -25,10 +25,15 @@ pub(super) use self::terms::Terms;
 use super::topics;
 use crate::definition::Uri;
 use crate::remote::{Trust, connector};
+use crate::stored::Key;
 use crate::supervisor::Shared;
 
 /// How long a result is reused, so that a watching console does not load the old broker.
 const FRESH_FOR: Duration = Duration::from_secs(2);
+
+/// A command for all moves needs a survey for each, and both their number and its size grow with
+/// the queues. So a result is reused for this long for each bridge.
+const REUSED_PER_BRIDGE: Duration = Duration::from_millis(10);
 
 pub(super) const ADVISORY_PREFIX: &str = "ActiveMQ.Advisory.";
 
@@ -67,6 +72,8 @@ pub(super) struct Survey {
     pub(super) publishers: Option<Vec<OldClient>>,
     /// ActiveMQ's client ids that consume from a temporary destination.
     pub(super) awaiting_replies: BTreeSet<String>,
+    /// Whether RabbitMQ has temporary queues or publishers, or does not report the latter.
+    pub(super) may_have_callers: bool,
     /// See [`permissions::unable_to_retry`].
     pub(super) unable_to_retry: BTreeSet<String>,
     pub(super) scheduled: Option<u64>,
@@ -124,6 +131,8 @@ pub(super) type Surveyed = Arc<Result<Survey, String>>;
 pub(crate) struct Surveys {
     /// By whom they were made for.
     latest: tokio::sync::Mutex<HashMap<String, (Instant, Surveyed)>>,
+    /// The reply queue for which each move was last refused.
+    pub(super) reply_queues: parking_lot::Mutex<BTreeMap<Key, String>>,
     /// Held during a switch-off check.
     pub(super) checking: tokio::sync::Mutex<()>,
 }
@@ -264,9 +273,25 @@ pub(super) fn key(vhost: &str, uri: &Uri, of: Product<'_>) -> String {
 
 /// As [`fresh`], or a recent result.
 pub(super) async fn recent(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Surveyed {
+    reused(shared, (vhost, uri, of), FRESH_FOR).await
+}
+
+/// As [`fresh`], unless there are so many moves that they must share a result.
+pub(super) async fn current(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Surveyed {
+    reused(shared, (vhost, uri, of), Duration::ZERO).await
+}
+
+async fn reused(
+    shared: &Shared,
+    (vhost, uri, of): (&str, &Uri, Product<'_>),
+    age_min: Duration,
+) -> Surveyed {
     let (mut latest, key) = (shared.surveys.latest.lock().await, key(vhost, uri, of));
-    latest.retain(|_, (at, _)| at.elapsed() < FRESH_FOR);
-    if let Some((_, survey)) = latest.get(&key) {
+    let shared_for = REUSED_PER_BRIDGE * shared.bridge_count() as u32;
+    latest.retain(|_, (at, _)| at.elapsed() < shared_for.max(FRESH_FOR));
+    if let Some((at, survey)) = latest.get(&key)
+        && at.elapsed() < shared_for.max(age_min)
+    {
         return Arc::clone(survey);
     }
     let survey = fresh(shared, vhost, uri, of).await;

@@ -103,5 +103,7 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
         .filter_map(|it| client_of(OldClientRole::Publisher, &it["connection_details"]["name"]));
     let counts_publishes = consumers.is_some() && overview["rates_mode"] != "none";
     survey.publishers = counts_publishes.then(|| publishers.collect());
+    survey.may_have_callers = survey.has_publishers() != Some(false)
+        || survey.queues.values().any(|queue| queue.is_temporary);
     Ok(survey)
 }
