@@ -11,12 +11,15 @@ def wait_complete(confirmed, received):
     wait(lambda: sorted(expected.difference(received())), lambda missing: not missing)
 
 
-def assert_ordered(received, keys=1):
-    """First deliveries ascend within each key, which is the remainder of a message's number."""
+def is_ordered(received, keys=1):
+    """Whether first deliveries ascend within each key, which is the remainder of a message's number."""
     first = list(dict.fromkeys(received))
-    for key in range(keys):
-        own = [number for number in first if number % keys == key]
-        assert own == sorted(own), f"key {key} is out of order"
+    by_key = ([number for number in first if number % keys == key] for key in range(keys))
+    return all(own == sorted(own) for own in by_key)
+
+
+def assert_ordered(received, keys=1):
+    assert is_ordered(received, keys), f"one of {keys} keys is out of order: {received}"
 
 
 def duplicates(received):

@@ -20,6 +20,11 @@ WAVES = [
 ]
 CALLERS = ["caller-1", "caller-2"]
 
+# Otherwise ActiveMQ itself reorders a group when two consumers lose their connections together.
+STRICT_ORDER = """<destinationPolicy><policyMap><policyEntries>
+  <policyEntry queue="grouped" strictOrderDispatch="true"/>
+</policyEntries></policyMap></destinationPolicy>"""
+
 
 class Application:
     def __init__(self, name, process, ledger):
@@ -108,6 +113,9 @@ class Systems:
     def check(self):
         """The ledgers are no worse than after dropped connections."""
         assert_ordered(self.received("worker"), GROUPS)
+        self.check_all_but_groups()
+
+    def check_all_but_groups(self):
         assert_ordered(self.received("subscriber"))
         for role, consumers, producer in (
             ("worker", ["worker-1", "worker-2"], "producer"),

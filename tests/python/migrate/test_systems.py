@@ -15,11 +15,6 @@ from systems import migrate_there_and_back
 
 pytestmark = [pytest.mark.migration_peers, pytest.mark.timeout(600)]
 
-# Otherwise ActiveMQ itself reorders a group when two consumers lose their connections together.
-STRICT_ORDER = """<destinationPolicy><policyMap><policyEntries>
-  <policyEntry queue="grouped" strictOrderDispatch="true"/>
-</policyEntries></policyMap></destinationPolicy>"""
-
 
 @pytest.mark.rabbitmq4
 def test_six_systems_leave_rabbitmq(tmp_path):
@@ -40,7 +35,7 @@ def test_six_systems_leave_rabbitmq(tmp_path):
 
 def test_three_jms_systems_leave_activemq(tmp_path):
     with (
-        OldActiveMq(tmp_path / "old", xml_with(STRICT_ORDER)) as old,
+        OldActiveMq(tmp_path / "old", xml_with(systems_jms.STRICT_ORDER)) as old,
         closing(systems_jms.Systems(old, tmp_path)) as systems,
         PlannedCluster(tmp_path, old.conf) as cluster,
     ):
