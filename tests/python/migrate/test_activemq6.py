@@ -62,6 +62,7 @@ def test_jolokia_is_reached_through_a_proxy_that_ends_tls(old, own_isthmus, cert
     old.execute("addQueue", "behind.proxy")
     with TlsProxy(old.ports["http"], certificates / "server.pem") as proxy:
         url, ca = f"https://admin:admin@localhost:{proxy.server_port}", certificates / "ca.pem"
-        assert "ActiveMQ 5" in isthmus("migrate", "plan", url, "--source-ca-file", ca)
+        # A plan of a running ActiveMQ always has a manual item.
+        assert "ActiveMQ 5" in isthmus("migrate", "plan", url, "--source-ca-file", ca, status=2)
         source = ("--from", old.url, "--management", f"{url}?cacertfile={ca}")
         assert "behind.proxy" in manage(own_isthmus, "migrate", "prepare", "--all", *source)
