@@ -195,10 +195,10 @@ fn priorities_choose_among_the_first_messages_of_the_keys() {
             let got = attach(&mut rig, "anna", prefetching(1, "q", 4));
             assert_eq!(bodies(&got), ["c7", "b6", "a1", "-2"]);
             if fails_over {
-                assert_eq!(
-                    bodies(&settle(&mut rig, Outcome::Accept, &got)),
-                    ["a9", "b8", "-3", "-4"]
-                );
+                // The credit returns before the commit that frees the keys.
+                let others = settle(&mut rig, Outcome::Accept, &got);
+                let next = settle(&mut rig, Outcome::Accept, &others);
+                assert_eq!(bodies(&next), ["a9", "b8", "-7", "-8"]);
             }
         }
     }

@@ -271,6 +271,6 @@ fn a_timeout_that_is_no_number_is_refused() {
         let def =
             QueueDef { arguments: table(&[(name, Value::String("1m".into()))]), ..queue("q") };
         rig.declare("anna", def);
-        assert!(rig.last_answer("anna").contains(name));
+        assert_eq!(rig.last_answer("anna"), "precondition");
     }
 }
