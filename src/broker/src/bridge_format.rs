@@ -11,9 +11,6 @@ use crate::Broker;
 const KEYS: [&str; 4] = ["keep-fields", "remove-fields", "rename-fields", "dest-rate"];
 const VARIABLES: [&str; 3] = ["${body.", "${reply_to}", "${correlation_id}"];
 
-/// Addresses that had no templates.
-const ADDRESSES: [&str; 2] = ["dest-queue", "dest-address"];
-
 /// Whether a text in `value` has `part`.
 fn contains(value: &Value, part: &str) -> bool {
     match value {
@@ -26,6 +23,8 @@ fn contains(value: &Value, part: &str) -> bool {
 /// Names the first thing in the definition `value` that needs format 7.
 fn needs_newest_format(value: &Value) -> Option<String> {
     let Value::Map(Table(keys)) = value else { return None };
+    // The names of a move are literal in both releases.
+    let is_move = keys.iter().any(|(key, _)| key == "migration");
     keys.iter().filter(|(_, value)| *value != Value::Null && value.as_str() != Some("")).find_map(
         |(key, value)| {
             let key = key.as_str();
@@ -36,7 +35,7 @@ fn needs_newest_format(value: &Value) -> Option<String> {
                     "an HTTP destination".to_owned()
                 }
                 _ if KEYS.contains(&key) => format!("the key '{key}'"),
-                _ if ADDRESSES.contains(&key) && contains(value, "${") => {
+                _ if key == "dest-queue" && !is_move && contains(value, "${") => {
                     format!("a template in '{key}'")
                 }
                 _ if key.ends_with("-uri") && has_alpn() => "the URI option 'alpn'".to_owned(),

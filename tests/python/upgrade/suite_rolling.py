@@ -176,6 +176,34 @@ def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
         assert leader.admin.bodies(target, 1) == [b"m"]
 
 
+def test_a_bridge_with_a_literal_template_waits_for_its_operator(cluster):
+    def upgrade(node):
+        assert node.stop() == 0, node.log()
+        node.program = None
+        cluster.heal()
+
+    *standbys, old_leader = leader_last(cluster)
+    literal = "${header.to}"
+    old_leader.admin.bridge("to-name", src_queue="a", dest_queue=literal)
+    old_leader.admin.bridge("from-name", src_queue="${b}", dest_queue="c")
+    for name in "to-name", "from-name":
+        old_leader.admin.wait_open(name)
+    upgrade(standbys[0])
+    upgraded = cluster.transfer(standbys[0].number).admin
+    upgraded.wait("to-name", "paused")
+    assert "cannot be stored yet" in str(upgraded.ask("POST", "bridges/%2F/to-name/resume"))
+    for node in standbys[1], old_leader:
+        upgrade(node)
+    until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
+    admin = cluster.leader().admin
+    assert "cannot contain ${" in str(admin.ask("POST", "bridges/%2F/from-name/resume"))
+    admin.wait("to-name", "paused")
+    admin.declare("eu")
+    admin.publish("a", [b"m"], headers={"to": "eu"})
+    admin.act("to-name", "resume")
+    assert (admin.bodies("eu", 1), admin.count(literal)) == ([b"m"], 0)
+
+
 def test_confirmed_messages_without_a_mode_cross_a_mixed_mesh(tmp_path):
     mesh = Mesh(tmp_path, ["old", "new"], exchanges=r"^amq\.topic$")
     mesh["old"].program = release_binary()

@@ -57,10 +57,6 @@ impl Context {
         let Key { vhost, name } = key.clone();
         let definition = shared.config.read(&vhost, &name, &plan.value);
         let mut definition = definition.map_err(CommandError::Invalid)?;
-        if definition.changes.has_queue_template {
-            // A leader with release 0.5 would create a queue with the template as its name.
-            shared.broker.check_newest_format("a bridge with a template in dest-queue")?;
-        }
         let trust = shared.trust(&plan.owner).ok_or_else(|| {
             CommandError::Refused(format!(
                 "its owner '{}' is no longer a policymaker or an administrator; define the bridge again to take it over",

@@ -63,12 +63,11 @@ pub(super) fn effect(keys: Keys<'_>) -> Option<String> {
     Some(match literal.map(|(key, _)| key.as_str()).min_by_key(|key| *key == QUEUE)? {
         QUEUE => format!(
             "`{QUEUE}` is now a template, which sends each message to the queue that it names. \
-             Move the messages out of the queue with the literal name. Then resume the bridge \
-             when all nodes are upgraded, or give it a fixed queue."
+             Move the messages out of the queue with the literal name."
         ),
         key => format!(
-            "`{key}` can no longer contain `${{…}}`, which was taken literally. Define the \
-             bridge again with a fixed value, and resume it."
+            "`{key}` can no longer contain `${{…}}`, which was taken literally. Give it a fixed \
+             value."
         ),
     })
 }
@@ -80,6 +79,7 @@ pub(super) fn pause(conversion: &mut Conversion, key: &SettingKey) {
     let Some(detail) = effect(keys).filter(|_| conversion.origin != Origin::Document) else {
         return;
     };
+    let detail = format!("{detail} Then resume the bridge, once all nodes are upgraded.");
     let mode = stored.get("mode").and_then(Value::as_str);
     if conversion.origin != Origin::Stored || matches!(mode, Some("paused" | "drained")) {
         return conversion.notify(keys.notice(Action::Review, &detail));
