@@ -9,7 +9,7 @@ use isthmus_model::{CommandError, Table, Value};
 use crate::Broker;
 
 const KEYS: [&str; 4] = ["keep-fields", "remove-fields", "rename-fields", "dest-rate"];
-const VARIABLES: [&str; 3] = ["${body.", "${reply_to}", "${correlation_id}"];
+const VARIABLES: [&str; 3] = ["${body", "${reply_to}", "${correlation_id}"];
 
 /// Whether a text in `value` has `part`.
 fn contains(value: &Value, part: &str) -> bool {
@@ -40,7 +40,7 @@ fn needs_newest_format(value: &Value) -> Option<String> {
                 }
                 _ if key.ends_with("-uri") && has_alpn() => "the URI option 'alpn'".to_owned(),
                 Some(variable) => {
-                    format!("the variable '{}'", variable.trim_matches(['$', '{', '.', '}']))
+                    format!("the variable '{}'", variable.trim_matches(['$', '{', '}']))
                 }
                 None => return None,
             };

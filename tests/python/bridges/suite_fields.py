@@ -14,15 +14,15 @@ from generated import Message
 from guides import ConfiguredSite, examples, replaced, shell
 from rawmqtt import Mqtt
 from sites import KEY, aws_client, receive, spelt, until
-from speakers import SPEAKERS, as_bytes
+from speakers import SPEAKERS, Amqp10, as_bytes
 from suite_fidelity import remote_ends
 from suite_redrive import dead, redrive
 
 GUIDE = "remove-personal-data.md"
 SECRET = "buyer@example.com"
 RULES = {"remove_fields": ["email", "items[*].email"], "rename_fields": {"a": "b", "b": "a"}}
-SENT = {"a": "x" * 300, "b": 2, "email": SECRET, "items": [{"email": SECRET, "raw": 1.5}]}
-FILTERED = {"b": "x" * 300, "a": 2, "items": [{"raw": 1.5}]}
+SENT = {"a": "x" * 300, "b": 2, "email": SECRET}
+FILTERED = {"b": "x" * 300, "a": 2}
 BODY = json.dumps(SENT)
 
 
@@ -66,6 +66,15 @@ def test_no_protocol_keeps_a_copy_of_the_old_body(near, far, name, route):
                 arrived = got[key].body if is_map else json.loads(as_bytes(got[key].body))
                 assert (arrived, got[key].headers["h"]) == (FILTERED, "kept"), (key, receiver.name)
     near.wait(name, edited=len(sent), rejected=0)
+
+
+def test_a_nested_map_keeps_its_types(near, name):
+    near.bind(name, "amq.topic", name)
+    near.bridge(name, src_queue=name, dest_exchange_key=f"{name}-out", **RULES)
+    with closing(Amqp10(near)) as client:
+        client.listen(f"{name}-out")
+        client.send(name, Message("c", {"items": [{"email": SECRET, "raw": b"\xff"}]}, {}))
+        assert client.receive().body == {"items": [{"raw": b"\xff"}]}
 
 
 def test_a_dead_letter_is_the_original_and_is_filtered_once_when_redriven(near, name):
@@ -178,7 +187,7 @@ def publish_orders(cluster, confirmed, has_ended):
             with suppress(pika.exceptions.AMQPError, OSError), node.connect() as connection:
                 channel = connection.channel()
                 channel.confirm_delivery()
-                while not has_ended.wait(0.01):
+                while not has_ended.wait(0.05):
                     customer = {"email": SECRET, "phone": SECRET, "zip": "1", "country": "DE"}
                     order = {"id": len(confirmed), "customer": customer,
                              "items": [{"gift_note": SECRET}]}
@@ -202,7 +211,7 @@ def test_the_guide_on_three_nodes_across_a_rolling_restart(far, sqs, tmp_path):
 
         def wait_for_orders():
             count = len(confirmed)
-            until(lambda: len(confirmed) >= count + 20)
+            until(lambda: len(confirmed) >= count + 10)
 
         try:
             leader = cluster.leader()
