@@ -15,7 +15,7 @@ from fleet_pki import Pki
 from guides import ConfiguredSite, examples, shell
 from partner import CLIENT_ID, CLIENT_SECRET, Partner
 from restarts.test_rolling_restarts import restart
-from sites import numbers, spelt, until
+from sites import aws_client, numbers, spelt, until
 
 ERROR = "x-isthmus-error"
 
@@ -120,6 +120,24 @@ def test_a_slow_and_a_failing_key_delay_no_other(near, name):
     for group in range(3):
         sent = [int(it.body) for it in partner.accepted() if it.path == f"/{group}"]
         assert sent == list(range(group, 30, 3))
+
+
+def test_the_groups_of_a_fifo_queue_keep_their_order_through_retries(near, name):
+    sqs, queue = aws_client("sqs", near.aws_url), f"{name}.fifo"
+    attributes = {"FifoQueue": "true", "ContentBasedDeduplication": "true"}
+    url = sqs.create_queue(QueueName=queue, Attributes=attributes)["QueueUrl"]
+    for number in range(12):
+        sqs.send_message(QueueUrl=url, MessageBody=str(number), MessageGroupId=f"g{number % 2}")
+
+    def handle(request):
+        return 503 if bodies(partner.requests).count(request.body) == 1 else 200
+
+    with Partner(handle) as partner:
+        near.bridge(name, src_queue=queue, **to(partner, "/${group}"))
+        near.wait(name, forwarded=12)
+    for group in range(2):
+        sent = [int(it.body) for it in partner.requests if it.path == f"/g{group}"]
+        assert sent == sorted([*range(group, 12, 2)] * 2)
 
 
 @pytest.mark.parametrize("is_date", [False, True])

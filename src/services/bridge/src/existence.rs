@@ -112,6 +112,7 @@ pub(crate) fn unchecked_at(output: &Output) -> Unchecked {
     match output {
         Output::Local(..) | Output::Lambda(..) => None,
         Output::Amqp10(..) | Output::OpenWire(..) => ADDRESS,
+        Output::Http(_) => Some("the path, and the permission to send"),
         _ => Some("the permission to send"),
     }
 }

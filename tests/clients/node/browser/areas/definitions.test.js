@@ -117,6 +117,26 @@ test('the bridge form and its command hide secrets', async () => {
     ['other', [`amqp://shop:${SECRET}%2F1@127.0.0.1:${PORTS.aws}`], SECRET])
 })
 
+test('the bridge form keeps the headers and the client secret of an HTTP API', async () => {
+  const end = (name) => s.dialog.getByRole('group', { name, exact: true })
+  const [url, headers] = [`http://127.0.0.1:${PORTS.aws}`, { 'X-Key': 'k', Accept: 'text/plain' }]
+  await open(s.page, 'bridges')
+  await s.page.getByRole('button', { name: 'Create bridge' }).last().click()
+  await s.dialog.getByLabel('Name', { exact: true }).fill('partner')
+  await end('Source').getByRole('combobox', { name: 'Queue', exact: true }).fill('for-partner')
+  await end('Destination').getByLabel('Type').selectOption('HTTP API')
+  const fields = { URL: url, Headers: JSON.stringify(headers), 'OAuth 2.0 token URL': `${url}/token`,
+    'Client ID': 'shop', 'Client secret': SECRET }
+  for (const [label, text] of Object.entries(fields)) await end('Destination').getByLabel(label, { exact: true }).fill(text)
+  await submitHidden('Create bridge')
+
+  await s.page.getByRole('button', { name: 'Edit', exact: true }).click()
+  await end('Destination').getByLabel('Method').fill('PUT')
+  await submitHidden('Save')
+  const { value } = await s.api('GET', 'parameters/shovel/%2F/partner')
+  assert.deepEqual([value['dest-method'], value['dest-headers'], value['dest-oauth-client-secret']], ['PUT', headers, SECRET])
+})
+
 test('the upstream form hides its password, and an export has it only on request', async () => {
   const [path, uri] = ['parameters/federation-upstream/%2F/hidden', `amqp://shop:${SECRET}@127.0.0.1:${PORTS.aws}`]
   await s.api('PUT', path, { value: { uri } })
