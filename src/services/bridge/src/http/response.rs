@@ -95,8 +95,9 @@ pub(crate) struct Attempt {
     worked_at: Option<Instant>,
 }
 
-/// The failures of a message that have not been attributed yet.
+/// The latest responses to a message that have had the same status.
 struct Record {
+    status: u16,
     since: Instant,
     refusals: u32,
 }
@@ -130,14 +131,14 @@ impl Judge {
         answer: &Answer,
     ) -> (Verdict, Result<(), Failure>) {
         let (Attempt { tag, began, worked_at }, status) = (attempt, answer.status.as_u16());
-        let record = self.records.remove(&tag);
+        let record = self.records.remove(&tag).filter(|record| record.status == status);
         if answer.status.is_success() {
             (self.has_accepted, self.worked_at) = (true, self.worked_at.max(Some(began)));
             self.streak.clear();
             return (Verdict::Accepted, Ok(()));
         }
-        let mut record = record.unwrap_or(Record { since: Instant::now(), refusals: 0 });
-        // It failed both before and after a request that succeeded.
+        let mut record = record.unwrap_or(Record { status, since: Instant::now(), refusals: 0 });
+        // It got this status both before and after a request that succeeded.
         let is_singled_out = worked_at >= Some(record.since);
         let rejected = || (Verdict::Rejected(answer.text.clone()), Ok(()));
         let waits = |state| (Verdict::Retry(answer.failure(state)), Ok(()));

@@ -135,6 +135,16 @@ async fn an_ambiguous_status_blames_a_message_only_if_another_is_accepted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_earlier_server_error_does_not_confirm_a_refusal() {
+    let mut judge = Judge::new(Vec::new(), true);
+    assert_eq!(blamed(&mut judge, 0..1, 502), 0);
+    advance(Duration::from_millis(1)).await;
+    assert_eq!(judge.judge(judge.begin(99), &answer(204, &[], "")).0, Verdict::Accepted);
+    advance(Duration::from_millis(1)).await;
+    assert_eq!(blamed(&mut judge, 0..1, 403), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_token_is_renewed_early_and_used_until_it_expires() {
     let tokens = Tokens::default();
     let get = async |refused: Option<&Token>, issued: Option<&str>| {
