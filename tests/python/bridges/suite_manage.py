@@ -115,7 +115,7 @@ def test_a_bridge_has_its_owners_permissions(near: Site, far: Site, name: str) -
         ({"src_queue": "payroll"}, "source: "),
         ({"dest_uri": f"amqp:///{name}"}, "destination: "),
         ({"src_uri": "amqp://guest@"}, "another user"),
-        ({"dest_uri": f"{far.uri()}?certfile=server.pem"}, "only administrators"),
+        ({"dest_uri": "amqps://127.0.0.1?certfile=server.pem"}, "only administrators"),
     ]:
         status, answer = near.try_bridge(name, name, **own | keys)
         assert status == 403
