@@ -577,7 +577,11 @@ export interface BridgeCounts {
   bytes: number
   /** Detected as duplicates and not stored again. */
   deduplicated: number
-  /** Messages in whose body a field was removed or renamed. */
+  /**
+   * Messages in whose body a field was removed or renamed.
+   *
+   * @default 0
+   */
   edited: number
   /** Not sent, because their time to live had run out. */
   expired: number
@@ -600,6 +604,8 @@ export interface BridgeCounts {
 export interface BridgeEndTest {
   error?: string | null
   ok: boolean
+  /** What a test that has passed could not check. */
+  unchecked?: string | null
 }
 /** The latest of a series of failures. Times are Unix milliseconds. */
 export interface BridgeError {
@@ -668,6 +674,8 @@ export interface BridgeStatus {
   parking_queue?: string | null
   /** Messages per second. */
   rate: number
+  /** The most messages per second that it sends, if it has a limit. */
+  rate_limit?: number | null
   /** Why it is not running. */
   reason: string | null
   /** Messages until the bridge deletes itself. */
@@ -4647,3 +4655,4 @@ export interface Page<Row> {
   page_size: number
   total_count: number
 }
+

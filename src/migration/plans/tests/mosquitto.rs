@@ -217,3 +217,15 @@ fn secrets_stay_out_of_items_and_definitions() {
     );
     assert_eq!(defined(&plan, "parameters").len(), 1);
 }
+
+#[test]
+fn a_bridge_gets_only_the_tls_options_that_apply() {
+    let config = "connection a\naddress hub:443\nbridge_cafile ca\nbridge_alpn mqtt\ntopic a\n\
+                  connection b\naddress hub\nbridge_certfile c\ntopic b\n";
+    let plan = plan(config, &[]);
+    let uris = defined(&plan, "parameters").iter().map(|it| &it["value"]["dest-uri"][0]);
+    assert_eq!(
+        Vec::from_iter(uris),
+        ["mqtts://hub:443?cacertfile=ca&alpn=mqtt", "mqtt://hub:1883"]
+    );
+}

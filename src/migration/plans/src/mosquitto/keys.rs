@@ -52,7 +52,8 @@ const GROUPS: &[Group] = &[
         Changed,
         "is not used, because its bridge is not imported",
         "connection address{,es} topic {,remote_}{username,password} \
-         bridge_{cafile,certfile,keyfile,protocol_version,tls_use_os_certs} keepalive_interval",
+         bridge_{alpn,cafile,certfile,keyfile,protocol_version,tls_use_os_certs} \
+         keepalive_interval",
     ),
     Group(
         Changed,
