@@ -656,10 +656,14 @@ fn transient_messages(key: &str, value: &Value) -> Result<TransientMessages, Pol
 /// The argument of queues and consumers that says how long messages may be held.
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
-/// Refuses the timeouts among a new queue's arguments that could have no effect, as RabbitMQ does.
-pub(crate) fn check_timeouts(arguments: &Table) -> Result<(), PolicyError> {
-    for name in [CONSUMER_TIMEOUT, DISCONNECTED_TIMEOUT_ARGUMENT] {
-        arguments.get(name).map(|value| number(name, value, 0, u64::MAX)).transpose()?;
+/// Refuses invalid timeouts and retries among a new queue's arguments, as RabbitMQ does.
+pub(crate) fn check_timing(arguments: &Table) -> Result<(), PolicyError> {
+    for (name, value) in &arguments.0 {
+        if name == "x-delayed-retry-type" {
+            retry_type(name, value)?;
+        } else if name == CONSUMER_TIMEOUT || ARGUMENTS_OF_4_3.contains(&name.as_str()) {
+            number(name, value, 0, u64::MAX)?;
+        }
     }
     Ok(())
 }

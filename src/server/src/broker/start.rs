@@ -162,10 +162,9 @@ pub(super) fn start(
         relaxes_redeclaration: config.amqp.relaxed_quorum_redeclaration,
         deduplicates_while_queued: config.amqp.deduplicate_while_queued,
         rabbitmq: isthmus_model::RabbitMqRules {
-            // The dispatcher reads it from the global parameter.
-            follows_4_3: false,
             consumer_timeout_ms: Some(config.amqp.consumer_timeout.0.as_millis() as u64)
                 .filter(|ms| *ms > 0),
+            ..Default::default()
         },
         checks_subscriptions: config.auth.subscription_permissions,
         retained_bytes_max: config.limits.retained_bytes.0,

@@ -264,8 +264,13 @@ fn the_deliveries_of_a_silent_node_wait_for_the_disconnected_timeout() {
 }
 
 #[test]
-fn a_timeout_that_is_no_number_is_refused() {
-    for name in ["x-consumer-timeout", "x-consumer-disconnected-timeout"] {
+fn an_invalid_timeout_or_retry_is_refused() {
+    for name in [
+        "x-consumer-timeout",
+        "x-consumer-disconnected-timeout",
+        "x-delayed-retry-min",
+        "x-delayed-retry-type",
+    ] {
         let mut rig = Rig::new();
         rig.open("anna");
         let def =

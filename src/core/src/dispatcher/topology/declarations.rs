@@ -15,7 +15,7 @@ use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::check_attributes;
 use crate::dispatcher::turn::check_nesting;
-use crate::policy::check_timeouts;
+use crate::policy::check_timing;
 use crate::topology::{
     Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
     is_relaxed_match, is_service_queue,
@@ -88,7 +88,7 @@ impl Declarations<'_> {
                 )));
             }
             DedupOptions::of(&def.arguments).map_err(CommandError::Precondition)?;
-            check_timeouts(&def.arguments).map_err(|error| {
+            check_timing(&def.arguments).map_err(|error| {
                 CommandError::Precondition(format!("invalid arg for queue '{}': {error}", def.name))
             })?;
         }
