@@ -15,6 +15,7 @@ import { stringifyJson, typeOf } from '../json.js'
  * @property {'create' | 'edit'} [only] fails if the object exists, or if it has gone
  * @property {object | null} [stored] the object that the form was opened with, if the request replaces all of it.
  *   The fields that the form has not changed are then sent as they are at that moment
+ * @property {(path: string) => Promise<any>} [read] reads it again, as the form has read it
  * @property {(response: any) => object | null | undefined} [unwrap] finds that object in a status
  * @property {Loss} [loss] what the dialog has shown; the user must confirm a greater loss
  */
@@ -73,9 +74,9 @@ function merged(stored, edited, current) {
 }
 
 /** @param {import('./dialog.js').Request} request */
-async function bodyOf({ path, body, stored, unwrap = (response) => response }) {
+async function bodyOf({ path, body, stored, read = get, unwrap = (response) => response }) {
   if (!isObject(stored) || !isObject(body)) return body
-  const current = await get(path).then(unwrap, (error) => {
+  const current = await read(path).then(unwrap, (error) => {
     if (error.status !== 404) throw error
   })
   if (!isObject(current)) throw new Error('It no longer exists, so nothing was changed.')

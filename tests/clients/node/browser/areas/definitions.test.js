@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { test } from 'node:test'
 
-import { MARKUP, PORTS, checkPage, open, session } from '../console.js'
+import { MARKUP, PORTS, checkPage, messages, open, session } from '../console.js'
 
 const s = session()
 
@@ -135,6 +135,14 @@ test('the bridge form keeps the headers and the client secret of an HTTP API', a
   await submitHidden('Save')
   const { value } = await s.api('GET', 'parameters/shovel/%2F/partner')
   assert.deepEqual([value['dest-method'], value['dest-headers'], value['dest-oauth-client-secret']], ['PUT', headers, SECRET])
+
+  await s.page.getByRole('button', { name: 'Edit', exact: true }).click()
+  await end('Destination').getByLabel('URL', { exact: true }).fill(`http://127.0.0.1:${PORTS.http}`)
+  const refused = s.page.waitForResponse((response) => response.request().method() === 'PUT')
+  await s.dialog.getByRole('button', { name: 'Save', exact: true }).click()
+  assert.equal((await refused).status(), 400, 'stored secrets are not sent to another server')
+  await s.dialog.getByRole('button', { name: 'Cancel', exact: true }).click()
+  assert.match(messages.pop(), /status of 400/)
 })
 
 test('the upstream form hides its password, and an export has it only on request', async () => {

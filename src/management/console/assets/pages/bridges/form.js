@@ -7,7 +7,7 @@ import { actions, button } from '../../ui/button.js'
 import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, jsonField, optional, picker, row, section, vhostField } from '../../ui/form.js'
-import { isReference, passwordField, withoutSecrets } from '../../ui/secrets.js'
+import { getWithoutSecrets, isReference, passwordField, withoutSecrets } from '../../ui/secrets.js'
 import { bodyFields } from './fields.js'
 import { connectionTest } from './test.js'
 
@@ -236,7 +236,7 @@ export async function editBridge(stored) {
       actions(test, el('small', {}, 'The bridge runs with your permissions.')), result.node,
     ],
     requests: () => [{ method: 'PUT', path: path`parameters/shovel/${vhost()}/${name.value}`, body: body(),
-      redacted: withoutSecrets(body()), ...createOrEdit(stored) }],
+      redacted: withoutSecrets(body()), ...createOrEdit(stored), read: getWithoutSecrets }],
     done: stored ? 'Bridge saved.' : 'Bridge created.',
     then: stored ? undefined : () => { location.hash = link('bridges', vhost(), name.value) },
   })

@@ -6,7 +6,7 @@ import { notice } from '../../ui/card.js'
 import { createOrEdit } from '../../ui/conditions.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, optional, row, vhostField } from '../../ui/form.js'
-import { passwordField, withoutSecrets } from '../../ui/secrets.js'
+import { getWithoutSecrets, passwordField, withoutSecrets } from '../../ui/secrets.js'
 import { inputFor } from '../policies/form.js'
 
 /** @typedef {import('../policies/keys.js').Key} Key */
@@ -70,7 +70,7 @@ export async function editUpstream(stored, isPaused) {
       ...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node),
       el('small', {}, 'Its links run with your permissions on this broker.'),
     ],
-    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value), ...createOrEdit(stored),
+    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value), ...createOrEdit(stored), read: getWithoutSecrets,
       body: /** @satisfies {Api.SetParameter} */ ({ value: value() }), redacted: withoutSecrets({ value: value() }) }],
     done: stored ? 'Upstream saved.' : 'Upstream created. Select it in a policy to start its links.',
     then: stored ? undefined : () => { location.hash = `${link('federation')}?tab=upstreams` },
