@@ -232,3 +232,18 @@ def test_the_guide_on_three_nodes_across_a_rolling_restart(far, sqs, tmp_path):
                 order = json.loads(message["Body"])
                 assert order["customer"].keys() == {"postcode", "country"}
                 missing.discard(order["id"])
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_deduplication_id_does_not_reveal_the_old_body(near, far, name, is_local):
+    attributes = {"FifoQueue": "true", "ContentBasedDeduplication": "true"}
+    here, there = aws_client("sqs", near.aws_url), aws_client("sqs", far.aws_url)
+    source = here.create_queue(QueueName=f"{name}.fifo", Attributes=attributes)["QueueUrl"]
+    url = there.create_queue(QueueName=f"{name}.fifo", Attributes=attributes)["QueueUrl"]
+    remote = {"src_protocol": "sqs", "src_uri": source, "src_aws_endpoint": near.aws_url}
+    near.bridge(name, **({"src_queue": f"{name}.fifo"} if is_local else remote), **RULES, **to_sqs(far, url))
+    here.send_message(QueueUrl=source, MessageBody=BODY, MessageGroupId="g")
+    everything = {"AttributeNames": ["All"], "MessageAttributeNames": ["All"]}
+    [message] = there.receive_message(QueueUrl=url, WaitTimeSeconds=20, **everything)["Messages"]
+    assert json.loads(message["Body"]) == FILTERED
+    assert hashlib.sha256(BODY.encode()).hexdigest() not in json.dumps(message)

@@ -56,11 +56,11 @@ fn next_step(path: &str) -> Option<(Step, &str)> {
     Some((if index == "*" { Step::Each } else { Step::Index(index.parse().ok()?) }, rest))
 }
 
-/// Whether `name` needs no quotes. A pattern, a list or a JSON pointer must not pass for a name,
-/// because it would match nothing, and so remove nothing.
+/// Whether `name` needs no quotes. A pattern, a list, a variable or a path in another syntax must not
+/// pass for a name, because it would match nothing, and so remove nothing.
 fn is_plain(name: &str) -> bool {
-    let is_special = |it: char| it.is_whitespace() || ".[]*\"'\\,/".contains(it);
-    !name.is_empty() && !name.contains(is_special)
+    let is_special = |it: char| it.is_whitespace() || ".[]{}*\"'\\,/>".contains(it);
+    !name.bytes().all(|it| it.is_ascii_digit()) && !name.contains(is_special)
 }
 
 impl fmt::Display for FieldPath {

@@ -1,6 +1,5 @@
 //! Texts with parts of a message in them, such as `eu.${routing_key}`.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use isthmus_mqtt::convert::topic::swapped_text;
@@ -105,43 +104,27 @@ impl Template {
 
     /// The text for `message`. What the message lacks is empty.
     pub(crate) fn render(&self, message: &Message) -> String {
-        let out = self.render_with(message, String::push_str);
-        if self.is_topic { swapped_text(&out) } else { out }
-    }
-
-    /// As [`Template::render`], but `append` adds each value from the message, and can escape it.
-    pub(crate) fn render_with(
-        &self,
-        message: &Message,
-        mut append: impl FnMut(&mut String, &str),
-    ) -> String {
         let (mut out, properties) = (String::new(), &message.properties);
         for piece in &self.pieces {
-            let value: Option<Cow<str>> = match piece {
-                Piece::Text(text) => {
-                    out.push_str(text);
-                    continue;
-                }
-                Piece::Exchange => Some(Cow::from(&message.exchange)),
-                Piece::RoutingKey => Some(Cow::from(&message.routing_key)),
-                Piece::Topic => Some(swapped_text(&message.routing_key).into()),
+            match piece {
+                Piece::Text(text) => out.push_str(text),
+                Piece::Exchange => out.push_str(&message.exchange),
+                Piece::RoutingKey => out.push_str(&message.routing_key),
+                Piece::Topic => out.push_str(&swapped_text(&message.routing_key)),
                 Piece::Level(level) => {
-                    message.routing_key.split('.').nth(*level).map(swapped_text).map(Cow::from)
+                    out.extend(message.routing_key.split('.').nth(*level).map(swapped_text));
                 }
-                Piece::MessageId => properties.message_id.as_ref().map(text_of).map(Cow::from),
-                Piece::CorrelationId => {
-                    properties.correlation_id.as_ref().map(text_of).map(Cow::from)
-                }
-                Piece::ReplyTo => properties.reply_to.as_deref().map(Cow::from),
-                Piece::Group => properties.group_id.as_deref().map(Cow::from),
-                Piece::Header(name) => properties.headers.get(name).map(text_of).map(Cow::from),
+                Piece::MessageId => out.extend(properties.message_id.as_ref().map(text_of)),
+                Piece::CorrelationId => out.extend(properties.correlation_id.as_ref().map(text_of)),
+                Piece::ReplyTo => out.extend(properties.reply_to.as_deref()),
+                Piece::Group => out.extend(properties.group_id.as_deref()),
+                Piece::Header(name) => out.extend(properties.headers.get(name).map(text_of)),
                 Piece::Body(path) => {
                     let found = message.body_values.iter().find(|(other, _)| other == path);
-                    found.map(|(_, text)| Cow::from(text))
+                    out.extend(found.map(|(_, text)| text.as_str()));
                 }
-            };
-            append(&mut out, &value.unwrap_or_default());
+            }
         }
-        out
+        if self.is_topic { swapped_text(&out) } else { out }
     }
 }

@@ -10,7 +10,7 @@ use isthmus_amqp10::codec::Sections;
 use isthmus_amqp10::convert::Foreign;
 use isthmus_amqp10::convert::entry::EntryHead;
 use isthmus_aws_mapping::forward::sqs_body;
-use isthmus_aws_mapping::head::{Fixed, Head};
+use isthmus_aws_mapping::head::{Field, Fixed, Head};
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{EncodingId, Properties, Typed, Value};
 use md5::{Digest, Md5};
@@ -61,6 +61,7 @@ fn replace(cx: &Context, message: &mut Message, rule: &Rule, body: Bytes) {
         message.set_header(SHAPE, Value::String(shape));
     }
     remove_signature(message);
+    replace_content_hash(cx, message);
     let Some((id, old)) = message.head.clone() else { return message.replace_body(body) };
     let amqp10 = |sections| amqp10_head(sections, &message.properties, typed.clone(), &body);
     let head = match id {
@@ -150,5 +151,24 @@ fn remove_signature(message: &mut Message) {
     });
     if let Some((annotations, mark)) = message.annotations.as_mut().zip(unsigned) {
         Arc::make_mut(annotations).mark = Some(mark.into());
+    }
+}
+
+/// So would a content-based deduplication ID, which is the SHA-256 of the old body.
+fn replace_content_hash(cx: &Context, message: &mut Message) {
+    let is_hash = |id: &&str| id.len() == 64 && id.bytes().all(|it| it.is_ascii_hexdigit());
+    let old = message.aws_head().and_then(|head| head.text(Field::DeduplicationId)).filter(is_hash);
+    let Some((old, (_, head))) = old.map(str::to_owned).zip(message.head.as_mut()) else { return };
+    let id = message.receipt.id.unwrap_or_else(|| u128::from_le_bytes(cx.env().random()));
+    let (new, mut bytes) = (format!("{id:064x}"), head.to_vec());
+    // The head of a bridged message also has it as a header.
+    for (at, _) in head.windows(64).enumerate().filter(|(_, it)| *it == old.as_bytes()) {
+        bytes[at..at + 64].copy_from_slice(new.as_bytes());
+    }
+    *head = bytes.into();
+    for (_, value) in &mut message.properties.headers.0 {
+        if value.as_str() == Some(&old) {
+            *value = Value::String(new.clone());
+        }
     }
 }

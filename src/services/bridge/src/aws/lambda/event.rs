@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::checksum::{md5_of_all, md5_of_text};
+use isthmus_aws_mapping::head::Field;
 use isthmus_model::{EncodingId, Value};
 use serde_json::{Map, Value as Json, json};
 
@@ -82,6 +83,13 @@ pub(crate) fn record(
     system["ApproximateReceiveCount"] = message.receive_count().to_string().into();
     if let Some(group) = message.properties.group_id.as_ref().filter(|_| has_own_group) {
         system["MessageGroupId"] = group.as_str().into();
+    }
+    // A filter of fields replaces an ID that is the hash of the body.
+    if let Some(head) = message.aws_head().filter(|_| cx.definition.changes.fields.is_some())
+        && let Some(id) = head.text(Field::DeduplicationId)
+        && let Some(shown) = system.get_mut("MessageDeduplicationId")
+    {
+        *shown = id.into();
     }
     let attributes: Vec<_> = attributes.as_object().into_iter().flatten().collect();
     let mut record = json!({
