@@ -2,6 +2,7 @@
 
 import json
 import threading
+import time
 from base64 import b64encode
 from email.utils import formatdate
 from time import time
@@ -92,12 +93,23 @@ def test_messages_wait_while_every_request_fails(near, name, status):
     assert [body for body in bodies(partner.accepted()) if int(body) % 2] == [b"1", b"3", b"5"]
 
 
-def test_an_unknown_resource_is_dead_lettered_and_its_group_continues(near, name):
+def test_404_for_all_after_a_success_dead_letters_nothing(near, name):
     near.fill(name, numbers(3))
-    with Partner(lambda request: 404 if request.body == b"1" else 200) as partner:
+    with Partner(lambda request: 200 if request.body == b"0" else 404) as partner:
         near.bridge(name, src_queue=name, **to(partner, order="strict"))
-        near.wait(name, forwarded=2, rejected=1)
-    assert near.bodies(f"bridge.{name}.dead-letters", 1) == [b"1"]
+        until(lambda: bodies(partner.requests).count(b"1") >= 6)
+        partner.handle = lambda _: 200
+        near.wait(name, forwarded=3, rejected=0)
+    assert bodies(partner.accepted()) == numbers(3)
+
+
+def test_the_retry_delay_also_applies_to_attempts_that_do_not_count(near, name):
+    near.fill(name, numbers(1))
+    times = []
+    with Partner(lambda _: times.append(time.monotonic()) or (503 if len(times) < 2 else 200)) as partner:
+        near.bridge(name, src_queue=name, dest_retry_delay=2, **to(partner))
+        near.wait(name, forwarded=1)
+    assert times[1] - times[0] >= 2
 
 
 def test_a_slow_and_a_failing_key_delay_no_other(near, name):

@@ -55,13 +55,12 @@ impl From<Failure> for Unanswered {
 
 pub(crate) async fn open(cx: &Arc<Context>, api: &Api) -> Result<Box<dyn Destination>, Failure> {
     let session = Arc::new(Session::new(cx, api)?);
-    let has_accepted = cx.meter.lock().counts.forwarded > 0;
     let shared = Shared {
         cx: Arc::clone(cx),
         api: api.clone(),
         session: Mutex::new((Arc::clone(&session), Instant::now())),
         tokens: Tokens::default(),
-        judge: Mutex::new(Judge::new(api.dead_letter_statuses.clone(), has_accepted)),
+        judge: Mutex::new(Judge::new(api.dead_letter_statuses.clone())),
     };
     shared.token(&session, None).await?;
     // Any request could have an effect, so a test only connects.
@@ -81,7 +80,7 @@ impl Shared {
         Ok(Arc::clone(&current.0))
     }
 
-    /// An access token other than the `refused` one; `None` without OAuth 2.0.
+    /// An access token, if possible not the `refused` one; `None` without OAuth 2.0.
     async fn token(
         &self,
         session: &Session,
@@ -116,8 +115,13 @@ impl Shared {
         let token = self.token(session, None).await?;
         let mut response = self.send_once(session, request.clone(), token.as_ref()).await?;
         let mut renewed = None;
-        if token.is_some() && response.status() == StatusCode::UNAUTHORIZED {
-            renewed = self.token(session, token.as_ref()).await?;
+        // Some gateways answer 403 to a token that has expired or was revoked.
+        if let Some(refused) = &token
+            && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status())
+        {
+            renewed = self.token(session, Some(refused)).await?.filter(|it| !it.is(refused));
+        }
+        if renewed.is_some() {
             response = self.send_once(session, request, renewed.as_ref()).await?;
         }
         let tokens = token.iter().chain(&renewed).map(|token| &*token.text);

@@ -27,6 +27,10 @@ const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 /// The requests that have waited for a failed login do not each try it again.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 
+/// A refusal may be about its message, and providers limit logins. So refusals replace the token at
+/// most this often.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(30);
+
 #[derive(Clone)]
 pub(crate) struct Token {
     pub(super) text: Arc<str>,
@@ -36,6 +40,10 @@ pub(crate) struct Token {
 }
 
 impl Token {
+    pub(super) fn is(&self, other: &Token) -> bool {
+        Arc::ptr_eq(&self.text, &other.text)
+    }
+
     /// Reads the response to a request that `began` then. Errors never quote it.
     pub(crate) fn parse(body: &[u8], began: Instant) -> Result<Token, &'static str> {
         let response: Value = serde_json::from_slice(body).or(Err("the response is not JSON"))?;
@@ -70,17 +78,23 @@ struct Cache {
     token: Option<Token>,
     /// With the time until which it holds.
     failure: Option<(Failure, Instant)>,
+    /// When a refused token was last discarded.
+    replaced_at: Option<Instant>,
 }
 
 impl Tokens {
-    /// A valid token other than the `refused` one. `request` runs only if a new one is due.
+    /// A valid token, if possible not the `refused` one. `request` runs only if a new one is due.
     pub(super) async fn get(
         &self,
         refused: Option<&Token>,
         request: impl Future<Output = Result<Token, Failure>>,
     ) -> Result<Token, Failure> {
-        let Cache { token, failure } = &mut *self.0.lock().await;
-        token.take_if(|token| refused.is_some_and(|it| Arc::ptr_eq(&it.text, &token.text)));
+        let Cache { token, failure, replaced_at } = &mut *self.0.lock().await;
+        if replaced_at.is_none_or(|at| at.elapsed() >= REPLACEMENT_INTERVAL)
+            && token.take_if(|token| refused.is_some_and(|it| it.is(token))).is_some()
+        {
+            *replaced_at = Some(Instant::now());
+        }
         if let Some(token) = token.as_ref().filter(|token| Instant::now() < token.renew_at) {
             return Ok(token.clone());
         }

@@ -4,7 +4,7 @@
 //! customer does. Only an accepted request shows that the API works. Until then, such messages wait.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -23,9 +23,6 @@ const QUOTED_CHARS_MAX: usize = 200;
 const HIDDEN_BYTES_MIN: usize = 4;
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
-
-/// Up to this many different messages that are refused in a row are no sign of a wrong URL.
-const FEW: usize = 3;
 
 /// How often a message must get an ambiguous refusal before it is dead-lettered.
 const REFUSALS_MIN: u32 = 5;
@@ -105,19 +102,15 @@ struct Record {
 /// Turns responses into verdicts.
 pub(crate) struct Judge {
     dead_letter_statuses: Vec<u16>,
-    has_accepted: bool,
     /// When the newest accepted request began.
     worked_at: Option<Instant>,
-    /// The tags of the messages that were refused since then, up to one more than [`FEW`].
-    streak: HashSet<u64>,
     /// By their tags.
     records: HashMap<u64, Record>,
 }
 
 impl Judge {
-    pub(crate) fn new(dead_letter_statuses: Vec<u16>, has_accepted: bool) -> Judge {
-        let (streak, records) = Default::default();
-        Judge { dead_letter_statuses, has_accepted, worked_at: None, streak, records }
+    pub(crate) fn new(dead_letter_statuses: Vec<u16>) -> Judge {
+        Judge { dead_letter_statuses, worked_at: None, records: HashMap::new() }
     }
 
     pub(crate) fn begin(&self, tag: u64) -> Attempt {
@@ -133,8 +126,7 @@ impl Judge {
         let (Attempt { tag, began, worked_at }, status) = (attempt, answer.status.as_u16());
         let record = self.records.remove(&tag).filter(|record| record.status == status);
         if answer.status.is_success() {
-            (self.has_accepted, self.worked_at) = (true, self.worked_at.max(Some(began)));
-            self.streak.clear();
+            self.worked_at = self.worked_at.max(Some(began));
             return (Verdict::Accepted, Ok(()));
         }
         let mut record = record.unwrap_or(Record { status, since: Instant::now(), refusals: 0 });
@@ -145,7 +137,8 @@ impl Judge {
         let asks_to_wait = answer.retry_after.is_some();
         let outcome = match status {
             _ if self.dead_letter_statuses.contains(&status) => return rejected(),
-            401 | 407 | 511 => return (Verdict::Unsent, Err(answer.failure(State::Refused))),
+            401 if is_singled_out => waits(State::Retrying),
+            401 | 407 | 511 => (Verdict::Unsent, Err(answer.failure(State::Refused))),
             429 | 503 if asks_to_wait && !is_singled_out => {
                 let failure = answer.failure(State::Throttled);
                 (Verdict::Retry(failure.clone()), Err(failure))
@@ -159,11 +152,8 @@ impl Judge {
             }
             409 | 423 | 500.. => return (Verdict::Failed(answer.text.clone()), Ok(())),
             ..=399 | 402..=406 | 410 | 415 | 426 => {
-                // Without other traffic, an unknown resource would otherwise block its group forever.
-                let is_unknown =
-                    self.is_one_of_few(tag) && self.has_accepted && matches!(status, 404 | 410);
                 record.refusals += 1;
-                if record.refusals >= REFUSALS_MIN && (is_singled_out || is_unknown) {
+                if record.refusals >= REFUSALS_MIN && is_singled_out {
                     return rejected();
                 }
                 let advice = format!(
@@ -179,13 +169,5 @@ impl Judge {
         }
         self.records.insert(tag, record);
         outcome
-    }
-
-    /// Counts a refused message. Returns whether few were refused since the last success.
-    fn is_one_of_few(&mut self, tag: u64) -> bool {
-        if self.streak.len() <= FEW {
-            self.streak.insert(tag);
-        }
-        self.streak.len() <= FEW
     }
 }

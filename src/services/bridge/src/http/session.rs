@@ -46,6 +46,12 @@ impl Session {
             hidden.extend(written.split_whitespace().next_back().map(str::to_owned));
             hidden.push(percent_decode_str(written).decode_utf8_lossy().into_owned());
         }
+        for part in api.headers.iter().filter(|it| it.is_secret).flat_map(|it| &it.value) {
+            if let Part::Text(text) = part {
+                let word = text.split_whitespace().next_back().unwrap_or_default();
+                hidden.push(word.trim_matches(|it: char| it.is_ascii_punctuation()).to_owned());
+            }
+        }
         for (password, server) in api.passwords() {
             let text = cx.reveal(Some(&password), server)?.unwrap_or_default();
             hidden.extend([escaped(&text), text.clone()]);

@@ -119,29 +119,40 @@ fn blamed(judge: &mut Judge, tags: std::ops::Range<u64>, status: u16) -> usize {
 #[tokio::test(start_paused = true)]
 async fn an_ambiguous_status_blames_a_message_only_if_another_is_accepted() {
     for status in [301, 403, 404, 405] {
-        let mut judge = Judge::new(Vec::new(), true);
+        let mut judge = Judge::new(Vec::new());
         assert_eq!(blamed(&mut judge, 0..20, status), 0, "{status}");
         advance(Duration::from_millis(1)).await;
         assert_eq!(judge.judge(judge.begin(99), &answer(204, &[], "")).0, Verdict::Accepted);
         assert_eq!(blamed(&mut judge, 0..20, status), 20, "{status}");
     }
-    for (status, has_accepted, expected) in
-        [(404, false, 0), (404, true, 1), (403, true, 0), (422, false, 1), (503, true, 0)]
-    {
-        assert_eq!(blamed(&mut Judge::new(Vec::new(), has_accepted), 0..1, status), expected);
+    for (status, expected) in [(401, 0), (404, 0), (403, 0), (422, 1), (503, 0)] {
+        let mut judge = Judge::new(Vec::new());
+        assert_eq!(judge.judge(judge.begin(99), &answer(204, &[], "")).0, Verdict::Accepted);
+        advance(Duration::from_millis(1)).await;
+        assert_eq!(blamed(&mut judge, 0..1, status), expected, "{status}");
     }
-    assert_eq!(blamed(&mut Judge::new(Vec::new(), true), 0..20, 500), 20);
-    assert_eq!(blamed(&mut Judge::new(vec![404], false), 0..20, 404), 20);
+    assert_eq!(blamed(&mut Judge::new(Vec::new()), 0..20, 500), 20);
+    assert_eq!(blamed(&mut Judge::new(vec![404]), 0..20, 404), 20);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_earlier_server_error_does_not_confirm_a_refusal() {
-    let mut judge = Judge::new(Vec::new(), true);
+    let mut judge = Judge::new(Vec::new());
     assert_eq!(blamed(&mut judge, 0..1, 502), 0);
     advance(Duration::from_millis(1)).await;
     assert_eq!(judge.judge(judge.begin(99), &answer(204, &[], "")).0, Verdict::Accepted);
     advance(Duration::from_millis(1)).await;
     assert_eq!(blamed(&mut judge, 0..1, 403), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_401_for_one_message_stops_no_other_and_dead_letters_nothing() {
+    let mut judge = Judge::new(Vec::new());
+    assert!(judge.judge(judge.begin(0), &answer(401, &[], "")).1.is_err());
+    advance(Duration::from_millis(1)).await;
+    assert_eq!(judge.judge(judge.begin(99), &answer(204, &[], "")).0, Verdict::Accepted);
+    assert!(judge.judge(judge.begin(0), &answer(401, &[], "")).1.is_ok());
+    assert_eq!(blamed(&mut judge, 0..1, 401), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,7 +168,9 @@ async fn a_token_is_renewed_early_and_used_until_it_expires() {
     };
     let first = get(None, Some("a")).await.expect("it is issued");
     assert_eq!(&*get(None, Some("b")).await.expect("it is cached").text, "a");
-    assert_eq!(&*get(Some(&first), Some("b")).await.expect("it is renewed").text, "b");
+    let second = get(Some(&first), Some("b")).await.expect("it is renewed");
+    assert_eq!(&*second.text, "b");
+    assert!(get(Some(&second), Some("c")).await.expect("it is too new to replace").is(&second));
     assert_eq!(&*get(Some(&first), Some("c")).await.expect("it is cached").text, "b");
     advance(Duration::from_secs(550)).await;
     assert_eq!(&*get(None, Some("c")).await.expect("it is renewed").text, "c");

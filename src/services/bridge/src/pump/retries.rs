@@ -41,7 +41,7 @@ struct Record {
 /// Messages whose pause ends at the same time.
 struct Waiting {
     due_at: Instant,
-    /// The destination has asked for a pause until then.
+    /// The destination or the definition has asked for a pause until then.
     earliest_at: Instant,
     expires_at: Option<Instant>,
     lanes: usize,
@@ -131,11 +131,13 @@ impl Pump<'_> {
             *count += 1;
             messages.extend(lane);
         }
+        let api = self.cx.definition.destination.function.filter(|it| !it.fails_as_whole);
+        let retry_delay = api.and_then(|it| it.retry_delay);
         for (failures, (lanes, mut messages)) in sets {
             let failure = &self.retries.records[&messages[0].receipt.tag].failure;
             let mut backoff = Backoff { failures: failures - 1 };
             let pause = backoff.pause(self.cx.env(), failure, Some(backoff::FIRST));
-            let earliest_at = now + failure.retry_after.unwrap_or_default();
+            let earliest_at = now + failure.retry_after.max(retry_delay).unwrap_or_default();
             let due_at = earliest_at + pause;
             let expires_at = messages.iter().filter_map(|each| each.expiry.deadline).min();
             messages.sort_by_key(|each| each.receipt.tag);

@@ -202,9 +202,7 @@ impl MemoryDestination {
         let faults = [Fault::Unreachable, Fault::CredentialsRejected];
         match faults.into_iter().find(|fault| connects && world.has_fault(*fault)) {
             Some(fault) => Err(access_failure(fault)),
-            None => {
-                Ok(MemoryDestination(world, Arc::new(Mutex::new(Judge::new(Vec::new(), false)))))
-            }
+            None => Ok(MemoryDestination(world, Arc::new(Mutex::new(Judge::new(Vec::new()))))),
         }
     }
 
