@@ -155,6 +155,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-broker",
             "isthmus-pattern",
             "isthmus-selector",
+            "isthmus-notify",
             "isthmus-outbound",
             "isthmus-aws-mapping",
             "isthmus-amqp091",

@@ -1,6 +1,7 @@
 //! The secrets, certificates and connections of an HTTP destination.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response};
+use isthmus_notify::Guard;
 use isthmus_outbound::{Connector, Error, HttpClient, Tls, add_default_headers};
 use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout_at};
@@ -17,6 +19,7 @@ use crate::context::Context;
 use crate::definition::Password;
 use crate::definition::http::{Api, Part};
 use crate::end::Failure;
+use crate::remote::Trust;
 
 /// Enough for a token. A longer response costs its connection.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -112,5 +115,16 @@ fn connector(cx: &Context, api: &Api) -> Result<Connector, Error> {
     let (network, ca_file) = (&cx.shared.network, api.ca_file.as_deref().map(Path::new));
     let tls = if ca_file.is_some() { Tls::new(ca_file, None)? } else { network.tls() };
     let identity = api.identity.as_ref().map(|(chain, key)| (Path::new(chain), Path::new(key)));
-    Ok(cx.restricted(network.connector().with_tls(tls.with_identity_files(identity)?)))
+    let connector = network.connector().with_tls(tls.with_identity_files(identity)?);
+    Ok(if cx.trust == Trust::Policymaker { connector.with_check(only_public) } else { connector })
+}
+
+/// A bridge chooses its whole request, and internal services often trust the broker's network.
+pub(super) fn only_public(host: &str, address: SocketAddr) -> Result<(), String> {
+    Guard::new(Vec::new(), vec![address.port()]).check(address).map_err(|_| {
+        format!(
+            "{host} has a loopback, private or other internal address; only bridges of \
+             administrators may send HTTP requests there"
+        )
+    })
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, advance};
 use super::oauth::{Token, Tokens};
 use super::request::{Secrets, build};
 use super::response::{Answer, Judge};
+use super::session::only_public;
 use crate::definition::Output;
 use crate::definition::http::Api;
 use crate::end::{Failure, Verdict};
@@ -83,6 +84,13 @@ fn the_idempotency_key_depends_only_on_the_bridge_and_the_message() {
     assert_eq!(key("a", 1, false), key("a", 1, true));
     assert_ne!(key("a", 1, false), key("a", 2, false));
     assert_ne!(key("a", 1, false), key("b", 1, false));
+}
+
+#[test]
+fn a_policymaker_reaches_only_public_addresses() {
+    let is_allowed = |text: &str| only_public("api", text.parse().expect("an address")).is_ok();
+    assert!(is_allowed("[2600::1]:8443"));
+    assert!(!["10.1.1.1:443", "127.0.0.1:80", "[fd00::1]:443"].into_iter().any(is_allowed));
 }
 
 #[test]
