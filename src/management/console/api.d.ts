@@ -4655,4 +4655,3 @@ export interface Page<Row> {
   page_size: number
   total_count: number
 }
-

@@ -2,10 +2,9 @@
 
 import json
 import threading
-import time
 from base64 import b64encode
 from email.utils import formatdate
-from time import time
+from time import monotonic, time
 
 import pytest
 from pika import BasicProperties
@@ -106,7 +105,7 @@ def test_404_for_all_after_a_success_dead_letters_nothing(near, name):
 def test_the_retry_delay_also_applies_to_attempts_that_do_not_count(near, name):
     near.fill(name, numbers(1))
     times = []
-    with Partner(lambda _: times.append(time.monotonic()) or (503 if len(times) < 2 else 200)) as partner:
+    with Partner(lambda _: times.append(monotonic()) or (503 if len(times) < 2 else 200)) as partner:
         near.bridge(name, src_queue=name, dest_retry_delay=2, **to(partner))
         near.wait(name, forwarded=1)
     assert times[1] - times[0] >= 2
