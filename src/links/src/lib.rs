@@ -82,19 +82,17 @@ impl Cleaner<'_> {
                 "amqp10" => Protocol::Amqp10,
                 "mqtt" => Protocol::Mqtt,
                 "openwire" => Protocol::OpenWire,
-                "sqs" | "sns" | "kinesis" | "lambda" => Protocol::Http,
+                "sqs" | "sns" | "kinesis" | "lambda" => Protocol::Aws,
                 _ => continue,
             };
             self.uris(&format!("{end}-uri"), protocol);
         }
-        let is_endpoint = |key: &&String| {
-            key.ends_with("aws-endpoint")
-                || key.ends_with("aws-s3-endpoint")
-                || *key == "migration-management-uri"
-        };
+        self.uris("migration-management-uri", Protocol::Management);
+        let is_endpoint =
+            |key: &&String| key.ends_with("aws-endpoint") || key.ends_with("aws-s3-endpoint");
         let keys = self.definition.0.iter().map(|(key, _)| key);
         for key in Vec::from_iter(keys.filter(is_endpoint).cloned()) {
-            self.uris(&key, Protocol::Http);
+            self.uris(&key, Protocol::Aws);
         }
     }
 
@@ -120,7 +118,7 @@ impl Cleaner<'_> {
         let mut problems = Vec::new();
         let uris = match value {
             Value::List(uris) => {
-                if protocol == Protocol::Http && uris.len() > 1 {
+                if protocol == Protocol::Aws && uris.len() > 1 {
                     uris.drain(..uris.len() - 1);
                     problems.push("has several addresses, but only one can be used".to_owned());
                 }

@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use self::Protocol::{Amqp10, Amqp091, Local, Mqtt, OpenWire};
+use self::Protocol::{Amqp10, Amqp091, Local, Management, Mqtt, OpenWire};
 
 /// What a URI is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +17,10 @@ pub enum Protocol {
     Mqtt,
     /// OpenWire.
     OpenWire,
-    /// An endpoint of AWS, or a management API. It has no options.
-    Http,
+    /// The management API of an old broker.
+    Management,
+    /// An endpoint of AWS. It has no options.
+    Aws,
 }
 
 /// The values that an option takes.
@@ -48,7 +50,7 @@ const fn tls(name: &'static str, protocols: &'static [Protocol], values: Values)
     UriOption { name, protocols, needs_tls: true, values }
 }
 
-const BROKERS: &[Protocol] = &[Amqp091, Amqp10, Mqtt, OpenWire];
+const BROKERS: &[Protocol] = &[Amqp091, Amqp10, Mqtt, OpenWire, Management];
 const AMQP: &[Protocol] = &[Amqp091, Amqp10];
 /// RabbitMQ accepts the same options for a direct connection.
 const SHOVELS: &[Protocol] = &[Amqp091, Local];
@@ -161,7 +163,8 @@ pub fn clean_uri(protocol: Protocol, uri: &mut String) -> Vec<String> {
         problems.push("has a path, which this protocol does not use".to_owned());
         path = "";
     }
-    let query = Query { protocol, has_tls: matches!(scheme, "amqps" | "mqtts" | "ssl"), text };
+    let query =
+        Query { protocol, has_tls: matches!(scheme, "amqps" | "mqtts" | "ssl" | "https"), text };
     let mut kept = Vec::new();
     for pair in text.split('&').filter(|pair| !pair.is_empty()) {
         match query.problem(pair, &kept) {
@@ -196,6 +199,7 @@ mod tests {
             (Amqp091, "amqp:///v?heartbeat=5"),
             (Amqp10, "amqps://h?sasl=plain&idle_time_out=9&versions=tlsv1.2%2Ctlsv1.3"),
             (Local, "amqp://localhost:5672/v"),
+            (Management, "https://h/api?cacertfile=a&proxy=true"),
             (Mqtt, "mqtts://h:443/?alpn=x-amzn-mqtt-ca,mqtt"),
         ] {
             let mut cleaned = uri.to_owned();
@@ -220,7 +224,7 @@ mod tests {
             (Mqtt, "mqtts://h?alpn=", "mqtts://h", "protocol names"),
             (Mqtt, "mqtt://h/a/b?heartbeat=9", "mqtt://h?heartbeat=9", "has a path"),
             (OpenWire, "tcp://h?jms.password=hush", "tcp://h", "'jms.password'"),
-            (Protocol::Http, "https://h/1/q?heartbeat=1", "https://h/1/q", "does not use"),
+            (Protocol::Aws, "https://h/1/q?heartbeat=1", "https://h/1/q", "does not use"),
         ] {
             let mut cleaned = uri.to_owned();
             let problems = clean_uri(protocol, &mut cleaned).join("; ");

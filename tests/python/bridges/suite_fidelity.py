@@ -5,6 +5,7 @@ ISTHMUS_SEED selects other messages, and ISTHMUS_SOAK=1 sends ten times as many.
 
 import json
 import os
+import re
 from contextlib import ExitStack, closing
 
 import pytest
@@ -78,6 +79,9 @@ def differences(sent, got, receiver, route):
         yield f"body {sent.body!r:.60} became {body!r:.60}"
     for name in PLAIN_NAMES + AWKWARD_NAMES:
         before, after = sent.headers.get(name), got.headers.get(name)
+        # Clients may close the connection for a control character, so MQTT subscribers get spaces.
+        if isinstance(before, str) and "mqtt" in (route, receiver.name.lower()):
+            before = re.sub(r"[\x01-\x1f\x7f-\x9f]", " ", before)
         if before != after or isinstance(before, bool) != isinstance(after, bool):
             yield f"header {name!r:.20}: {before!r:.40} became {after!r:.40}"
 

@@ -45,7 +45,7 @@ impl Protocol {
             Protocol::OpenWire => isthmus_links::Protocol::OpenWire,
             Protocol::Amqp => isthmus_links::Protocol::Amqp091,
             Protocol::Mqtt => isthmus_links::Protocol::Mqtt,
-            Protocol::Sqs => isthmus_links::Protocol::Http,
+            Protocol::Sqs => isthmus_links::Protocol::Aws,
         };
         crate::definition::check_options(protocol, uri)
     }
