@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import random
+import re
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import closing
@@ -24,6 +25,7 @@ KINDS = ["Text", "Bytes", "Object", "Map", "Stream"]
 # Short and long encodings, the Java client's buffers, the broker's copy limit, frames and batches.
 BOUNDARIES = [1, 256, 1028, 2056, 4096, 8191, 32768, 65536, 131072, 272 << 10]
 CHARACTERS = 'ab :\\"\r\n\t<&%é€'
+CONTROL = re.compile(r"[\x00-\x1f]")
 # The Java client misreads these in the values of maps and properties, with ActiveMQ too.
 SPECIAL = "\0😀"
 NAMES = ["a b", "a:b", "a.b", "a\\n", "line\nbreak", "é€😀", "9", "Case", "case", "n" * 255]
@@ -61,9 +63,13 @@ class Sample:
             sent = SERIALISED + struct.pack(">i", len(sent)) + sent + STREAM_RESET
         return _bytes(got) == _bytes(sent)
 
-    def check(self, body: Any, headers: dict[str, Any]) -> None:
+    def check(self, body: Any, headers: dict[str, Any], is_mqtt: bool = False) -> None:
         assert self.has_body(body), (self.kind, self.compressed, self.properties["size"])
         for name, (kind, value) in self.properties.items():
+            if is_mqtt:
+                # Clients may close the connection for a control character, so they get spaces.
+                name = CONTROL.sub(" ", name)
+                value = CONTROL.sub(" ", value) if kind == "string" else value
             got = headers[name]
             # MQTT, STOMP and SQS carry numbers as text.
             is_spelled = isinstance(got, str) and kind != "string"

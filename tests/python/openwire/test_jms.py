@@ -122,7 +122,7 @@ def test_generated_messages_reach_other_protocols(
     with closing(jms_messages.subscribe(broker, protocol, name)) as received:
         run_generated(java, "produce", url, to, samples, tmp_path)
         for sample in samples:
-            sample.check(*next(received))
+            sample.check(*next(received), is_mqtt=protocol == "MQTT 5.0")
     api(broker, "DELETE", f"queues/%2F/{name}")
 
 
