@@ -19,6 +19,10 @@ use crate::sqs::management::ManagedQueue;
 use crate::{Endpoint, firehose, kinesis, sns, sqs};
 
 impl Sqs for Endpoint {
+    fn account_id(&self, vhost: &str) -> String {
+        self.0.accounts.of(vhost).to_string()
+    }
+
     fn queue(&self, caller: AwsCaller, name: Arc<str>) -> Box<dyn QueueOperations> {
         Box::new(ManagedQueue(Managed::new(&self.0, &sqs::SERVICE, caller, name)))
     }

@@ -48,18 +48,18 @@ pub(crate) fn run(args: &HealthArgs, config: &Config) -> Result<(), String> {
     let request = Request::get(&url).body(Bytes::new()).map_err(text)?;
     let response = client.send(request, Some(Duration::from_secs(args.timeout)));
     let response = response.map_err(|error| format!("{url}: {error}"))?;
-    let Ok(HealthReport { status, role, alarms, reason, .. }) =
-        serde_json::from_slice(response.body())
-    else {
+    let Ok(report) = serde_json::from_slice::<HealthReport>(response.body()) else {
         return Err(format!("{url}: the response ({}) is not a health report", response.status()));
     };
-    let role = role.name();
+    let (role, HealthReport { status, alarms, .. }) = (report.role.name(), &report);
     if !response.status().is_success() {
+        let reason = report.explanation();
         let reason = reason.as_deref().unwrap_or(
             "the node is starting or stopping, has no leader, or is a standby that refuses clients, \
              a replica, or drained",
         );
-        return Err(format!("not ready (role: {role}): {reason}; see its log"));
+        let hint = if report.advice.is_empty() { "; see its log" } else { "" };
+        return Err(format!("not ready (role: {role}): {reason}{hint}"));
     }
     let alarms = if alarms.is_empty() { "none".to_owned() } else { alarms.join(", ") };
     // An error means that the reader has closed the pipe.

@@ -113,7 +113,7 @@ def test_any_node_may_be_asked_for_what_is_the_leaders_to_do(cluster):
     eventually(lambda: standby.status()["leader"] is None or "unavailable" in standby.cli("transfer")[1])
     code, printed = standby.cli("transfer")
     assert code != 0 and "unavailable" in printed, printed
-    assert "has no leader" in printed or "does not respond" in printed, printed
+    assert any(why in printed for why in ("has no leader", "does not respond", "a majority")), printed
 
 
 def test_a_switchover_by_sigterm_is_short(cluster, name):

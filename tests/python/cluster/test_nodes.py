@@ -47,16 +47,65 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         eventually(lambda: states() == [("1", "running"), ("2", "down"), ("3", "running (disk alarm)")])
 
 
-@pytest.mark.heavy
-def test_the_check_fails_as_soon_as_a_node_is_shown_as_down(tmp_path):
-    with Cluster(tmp_path) as cluster:
-        leader = cluster.leader()
+def status(node, *words):
+    command = [binary(), "status", "--url", node.url, *words]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
 
-        def status(node, *words):
-            command = [binary(), "status", "--url", f"http://127.0.0.1:{node.http_port}", *words]
-            return subprocess.run(command, capture_output=True, text=True, check=False)
-        eventually(lambda: status(leader, "--check").returncode == 0)
-        leader.kill()
-        leader = cluster.leader()
-        eventually(lambda: " down " in status(leader).stdout)
-        assert [status(leader, *words).returncode for words in ([], ["--check"])] == [0, 1]
+
+def check_transfer(cluster):
+    standby = cluster.standby()
+    lead = f"nodes/isthmus-{standby.number}@127.0.0.1/lead"
+    ask(standby, "PUT", "users/viewer", {"password": "secret", "tags": "monitoring"})
+    assert ask(standby, "POST", lead, user="viewer:secret").status == 403
+    assert "the nodes are" in ask(standby, "POST", "nodes/77/lead").json["reason"]
+    # Programs need the ports of the node that they connect to.
+    assert {"protocol": "amqp", "port": standby.amqp_port, "tls": False} in ask(standby, "GET", "listeners").json
+    assert ask(standby, "POST", lead).status == 204
+    assert cluster.leader() is standby
+    eventually(lambda: ask(standby, "GET", "activity").status == 200)
+    entry = ask(standby, "GET", "activity").json[0]
+    assert (entry["user"], entry["changes"][0]["kind"]) == ("guest", "leadership_transfer")
+
+
+def check_failover(cluster):
+    """Returns the new leader."""
+    old = cluster.leader()
+    eventually(lambda: status(old, "--check").returncode == 0)
+    old.kill()
+    leader = cluster.leader()
+
+    def findings_once_running(count):
+        def is_reached():
+            nodes = ask(leader, "GET", "nodes")
+            ask(leader, "GET", "findings")
+            return nodes.status == 200 and sum(node["running"] for node in nodes.json) == count
+        eventually(is_reached)
+        return [one["kind"] for one in ask(leader, "GET", "findings").json["findings"]]
+    assert "node_away" in findings_once_running(2)
+    assert [status(leader, *words).returncode for words in ([], ["--check"])] == [0, 1]
+    old.begin_start()
+    assert "node_away" not in findings_once_running(3)
+    old.end_start()
+    return cluster.wait_whole()
+
+
+def check_lost_majority(cluster, survivor):
+    cluster.kill(*(node.number for node in cluster.running if node is not survivor))
+    eventually(lambda: survivor.api("/health/live").get("no_majority"))
+    eventually(lambda: ask(survivor, "GET", "queues").status == 503)
+    refusal = ask(survivor, "GET", "queues").json["reason"]
+    for text in refusal, status(survivor).stderr, survivor.cli("status")[1], on_node(survivor, "health")[1]:
+        assert "cannot reach a majority" in text and "`isthmus cluster recover`" in text, text
+    # Anybody can read it.
+    assert not re.search(r"\d|os error", refusal), refusal
+    leader = cluster.heal()
+    eventually(lambda: "advice" not in survivor.api("/health/live"))
+    return leader
+
+
+@pytest.mark.heavy
+def test_a_transfer_a_failover_and_a_lost_majority_are_reported(tmp_path):
+    with Cluster(tmp_path, {"cluster.hold": "1s"}) as cluster:
+        check_transfer(cluster)
+        check_lost_majority(cluster, check_failover(cluster))
+        check_lost_majority(cluster, cluster.standby())

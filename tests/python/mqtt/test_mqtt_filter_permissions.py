@@ -2,7 +2,7 @@
 
 import json
 import urllib.error
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import pika
 import pytest
@@ -177,6 +177,28 @@ def test_filters_are_listed_updated_exported_and_imported(own_isthmus):
         query = f"vhost=%2F&what=publish&name=amq.topic&key={quote(key, safe='')}"
         verdict = api(broker, "GET", f"users/a/may?{query}")[1]
         assert (verdict["allowed"], "v1.0/+" in verdict["pattern"]) == (is_allowed, True)
+
+
+def test_the_permission_check_agrees_with_the_broker(isthmus, name):
+    def may(what, topic, **more):
+        query = urlencode({"vhost": "/", "what": f"mqtt_{what}", "name": topic} | more)
+        verdict = api(isthmus, "GET", f"users/{name}/may?{query}")[1]
+        return verdict["allowed"], verdict["rule"]
+
+    permit(isthmus, name, publish=[OWN, "v1.0/{client_id}"], subscribe=["plant/+/temp", "$presence/#"])
+    with connect(isthmus, name, name) as device:
+        for topic in f"devices/{name}/t", f"devices.{name}.t", f"v1.0/{name}", "v1.0/other", "$SYS/x":
+            assert may("publish", topic, client=name)[0] == (device.publish(topic, b"") < 0x80), topic
+        for topic in "plant/+/temp", "plant/#", "$share/g/plant/7/temp", "$presence/#", "$SYS/#":
+            assert may("subscribe", topic)[0] == (device.subscribe(topic) < 0x80), topic
+    assert may("publish", f"devices/{name}/t")[0]
+    for what, topic in ("publish", "a/+"), ("publish", ""), ("subscribe", "a/#/b"):
+        with pytest.raises(urllib.error.HTTPError, match="400"):
+            may(what, topic)
+    for kind, more in ("client_id", {"client": name}), ("user", {}):
+        api(isthmus, "PUT", f"blocks/{kind}/{name}", {})
+        assert may("publish", f"devices/{name}/t", **more) == (False, "block")
+        api(isthmus, "DELETE", f"blocks/{kind}/{name}")
 
 
 def test_a_template_confines_devices_across_a_failover(tmp_path, certificates):

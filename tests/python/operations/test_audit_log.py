@@ -15,6 +15,7 @@ from cluster import STABLE_LEADER, Cluster
 from encrypted import connect, run
 from faults import Shim
 from helpers import eventually
+from rawmqtt import Mqtt
 from rawstomp import Stomp
 from releases import release_binary_or_skip
 from test_management import ask
@@ -225,3 +226,21 @@ def test_a_cluster_with_the_previous_release(tmp_path: Path) -> None:
         wait_stored(old)
         cluster.transfer(new.number)
         eventually(lambda: {"mixed", "later"} <= set(names(old)), WITHIN_S)
+
+
+def test_closing_connections_is_audited(isthmus: Broker, name: str) -> None:
+    permit(isthmus, name)
+    clients = [Mqtt(isthmus.ports["mqtt"], 5, f"{name}-{n}", user=name, password="secret") for n in range(4)]
+    first = api(isthmus, "GET", f"connections/username/{name}?sort=client")[1][0]["name"]
+    api(isthmus, "DELETE", f"connections/{first}")
+    api(isthmus, "DELETE", f"sessions/%2F/{name}-1")
+    eventually(lambda: len(api(isthmus, "GET", f"connections/username/{name}")[1]) == 2)
+    api(isthmus, "DELETE", f"connections/username/{name}")
+    entries = api(isthmus, "GET", f"activity?name={name}")[1][:3]
+    assert [(one["user"], one["changes"][0]["kind"], one["changes"][0]["name"]) for one in entries] == [
+        ("guest", "connection", f"2 connections of user {name}"),
+        ("guest", "session", f"{name}-1"),
+        ("guest", "connection", f"{first} of user {name}"),
+    ]
+    for client in clients:
+        client.socket.close()

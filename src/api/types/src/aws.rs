@@ -42,6 +42,9 @@ pub struct SnsCaller {
 
 /// Serves SQS.
 pub trait Sqs: Send + Sync {
+    /// The number of a virtual host's account, which all AWS services share.
+    fn account_id(&self, vhost: &str) -> String;
+
     fn queue(&self, caller: AwsCaller, name: Arc<str>) -> Box<dyn QueueOperations>;
 
     /// `host` is the one that the request named.

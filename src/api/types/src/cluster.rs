@@ -40,6 +40,9 @@ pub struct ClusterView {
     pub leader: Option<u64>,
     pub leader_silent_ms: Option<u64>,
     pub serving: bool,
+    /// If this member cannot reach a majority: that fact, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_majority: Option<String>,
     pub drain: ClusterDrain,
     /// The promoted or recovered node that has replaced this cluster.
     pub fenced_by: Option<u16>,

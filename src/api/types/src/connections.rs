@@ -32,6 +32,10 @@ pub struct Connection {
     pub recv_oct_details: RateDetails,
     pub send_oct: u64,
     pub send_oct_details: RateDetails,
+    /// Bytes received and sent per second. Like the rates that it sums, it is measured between
+    /// requests, so it is 0 in the first response.
+    #[serde(default)]
+    pub throughput: f64,
     pub ssl: bool,
     pub ssl_protocol: Option<String>,
     pub ssl_cipher: Option<String>,
@@ -54,6 +58,22 @@ pub struct Connection {
     pub frame_max: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channel_max: Option<u16>,
+}
+
+/// A port at which the responding node accepts connections.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ListenerPort {
+    /// As RabbitMQ names it, such as `amqp` or `amqp/ssl`.
+    pub protocol: String,
+    pub port: u16,
+    pub tls: bool,
+}
+
+/// The AWS account that stands for a virtual host.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct AwsAccount {
+    /// 12 digits.
+    pub id: String,
 }
 
 /// A connection as other objects refer to it.

@@ -22,6 +22,24 @@ pub struct HealthReport {
     /// Why the node is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The node cannot reach a majority of its cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_majority: bool,
+    /// What an operator can do about `reason`, in order. Commands are in backquotes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advice: Vec<String>,
+}
+
+impl HealthReport {
+    /// `reason` and `advice` as one text.
+    #[must_use]
+    pub fn explanation(&self) -> Option<String> {
+        let reason = self.reason.as_ref()?;
+        Some(match self.advice.is_empty() {
+            true => reason.clone(),
+            false => format!("{reason}. {}", self.advice.join(" ")),
+        })
+    }
 }
 
 /// `single` is a node without a cluster, and `replica` a disaster-recovery replica.

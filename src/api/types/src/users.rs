@@ -218,6 +218,10 @@ pub enum PermissionRule {
     None,
     Permission,
     TopicPermission,
+    /// The user or the client ID is blocked.
+    Block,
+    /// Only the broker publishes to the topic.
+    ReservedTopic,
 }
 
 #[derive(Deserialize, JsonSchema)]

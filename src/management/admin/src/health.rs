@@ -10,6 +10,27 @@ use parking_lot::Mutex;
 
 const NOT_RUNNING: &str = "this node is starting, waiting for its cluster to form, or stopping";
 
+/// It needs no login, so it names no node or address.
+const NO_MAJORITY: &str = "this node cannot reach a majority of the cluster's nodes, and has no \
+                           contact with a leader";
+
+const NO_MAJORITY_ADVICE: [&str; 3] = [
+    "Start the nodes that are down, or repair the network between them; service then resumes \
+     automatically.",
+    "Do not empty any data directory, because it may hold the only copy of confirmed messages.",
+    "Only if the other nodes and their disks are permanently lost, run `isthmus cluster recover` on \
+     this node, which first shows what may be lost.",
+];
+
+/// Why clients that connect to a node are served neither by it nor by the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// The node cannot reach a majority of the voters.
+    NoMajority,
+    /// Any other reason.
+    Other(String),
+}
+
 /// A listener of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
@@ -37,8 +58,7 @@ pub struct Status {
     is_single: bool,
     is_replica: AtomicBool,
     is_leader: AtomicBool,
-    /// Why clients that connect here are served neither by this node nor by the leader.
-    outage: Mutex<Option<String>>,
+    outage: Mutex<Option<Outage>>,
     version: &'static str,
     started: Instant,
     ready: AtomicBool,
@@ -60,7 +80,7 @@ impl Status {
             is_leader: AtomicBool::new(role == NodeRole::Leader),
             outage: Mutex::new(
                 matches!(role, NodeRole::Standby | NodeRole::Replica)
-                    .then(|| NOT_RUNNING.to_owned()),
+                    .then(|| Outage::Other(NOT_RUNNING.to_owned())),
             ),
             version,
             started: Instant::now(),
@@ -86,7 +106,7 @@ impl Status {
     }
 
     /// Sets whether this node leads, and why clients that connect here are not served, if so.
-    pub fn set_service(&self, is_leader: bool, outage: Option<String>) {
+    pub fn set_service(&self, is_leader: bool, outage: Option<Outage>) {
         let mut current = self.outage.lock();
         self.is_leader.store(is_leader, Ordering::Release);
         *current = outage;
@@ -159,11 +179,17 @@ impl Status {
         self.why_not_ready().is_none()
     }
 
-    fn why_not_ready(&self) -> Option<String> {
+    fn why_not_ready(&self) -> Option<Outage> {
         match self.ready.load(Ordering::Acquire) {
             true => self.outage.lock().clone(),
-            false => Some(self.reason.unwrap_or(NOT_RUNNING).to_owned()),
+            false => Some(Outage::Other(self.reason.unwrap_or(NOT_RUNNING).to_owned())),
         }
+    }
+
+    /// If this node cannot reach a majority: that fact, and what to do. Anybody may read it.
+    #[must_use]
+    pub fn no_majority(&self) -> Option<String> {
+        Some(self.report("")).filter(|report| report.no_majority)?.explanation()
     }
 
     /// The role of this node.
@@ -211,6 +237,9 @@ impl Status {
     pub(crate) fn report(&self, status: &str) -> HealthReport {
         let blocking_nodes = self.blocking_nodes();
         let local_alarms = self.local_alarms().into_iter().map(str::to_owned);
+        let outage = self.why_not_ready();
+        let no_majority = outage == Some(Outage::NoMajority);
+        let advice: &[&str] = if no_majority { &NO_MAJORITY_ADVICE } else { &[] };
         HealthReport {
             status: status.to_owned(),
             role: self.role(),
@@ -219,7 +248,12 @@ impl Status {
             alarms: self.alarms().into_iter().map(str::to_owned).collect(),
             local_alarms: (!blocking_nodes.is_empty()).then(|| local_alarms.collect()),
             blocking_nodes,
-            reason: self.why_not_ready(),
+            reason: outage.map(|outage| match outage {
+                Outage::NoMajority => NO_MAJORITY.to_owned(),
+                Outage::Other(reason) => reason,
+            }),
+            no_majority,
+            advice: advice.iter().map(|&step| step.to_owned()).collect(),
         }
     }
 }

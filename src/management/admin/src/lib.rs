@@ -28,7 +28,7 @@ pub use api::caller::LocalRequest;
 pub use api::{Api, ApiError, openapi};
 pub use axum::Router;
 pub use console::Console;
-pub use health::Status;
+pub use health::{Outage, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};
 pub use isthmus_api::health::NodeRole as Role;
 pub use metrics::{

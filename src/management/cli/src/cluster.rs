@@ -220,6 +220,7 @@ impl Node<'_> {
             && view.role != ClusterMemberRole::Leader
             // Without one, the request would wait for an election.
             && view.leader.is_some()
+            && view.no_majority.is_none()
             && !switchover::is_cut_off(view)
             && let Ok(Reply { body: ClusterState::Member(leader), mut json }) = self.get("/leader")
         {
@@ -325,8 +326,8 @@ fn into_view(reply: Reply<ClusterState>) -> Option<ClusterView> {
 fn show(status: &ClusterView) {
     let members = &status.members;
     // Consensus calls a node the leader until it hears of a later term.
-    let is_isolated =
-        status.role == ClusterMemberRole::Leader && !has_majority(members, status.member);
+    let is_isolated = status.no_majority.is_some()
+        || status.role == ClusterMemberRole::Leader && !has_majority(members, status.member);
     say(&format!(
         "cluster {}, term {}, this is node {} ({}), log {} committed {}",
         cell(&status.cluster),
@@ -364,7 +365,8 @@ fn show(status: &ClusterView) {
     }
     switchover::lines(status).iter().for_each(|line| say(line));
     if is_isolated {
-        say("there is no leader: this node cannot reach a majority of the voters");
+        let reason = status.no_majority.as_deref();
+        say(reason.unwrap_or("there is no leader: this node cannot reach a majority of the voters"));
     }
     if let Some(text) = format_held_back(status) {
         say(&text);

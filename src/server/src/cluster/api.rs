@@ -16,7 +16,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use isthmus_admin::{Api, LocalRequest};
+use isthmus_admin::{Api, LocalRequest, Status};
 use isthmus_api::cluster::{
     ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterRefusal, ClusterState,
     ClusterView, JoinCluster, PromoteReplica, RecoverCluster, RemoveMember, ReplicaPromotion,
@@ -34,9 +34,6 @@ use super::survivor::check_recovery;
 use super::takeover;
 use crate::local_credential::is_same;
 
-/// How long handing over leadership may take.
-const HAND_OVER: Duration = Duration::from_secs(5);
-
 /// A replica that has not answered for this long may have been promoted.
 const PROMOTED_IF_SILENT: Duration = Duration::from_secs(2);
 
@@ -48,6 +45,7 @@ pub(crate) struct Operations {
     tokens: Vec<Secret>,
     forming: Arc<Forming>,
     pub(super) api: Arc<Api>,
+    pub(super) status: Arc<Status>,
     broker: OnceLock<Broker>,
     clients: OnceLock<Clients>,
 }
@@ -105,8 +103,20 @@ impl IntoResponse for Refusal {
 }
 
 impl Operations {
-    pub(crate) fn new(tokens: Vec<Secret>, forming: Arc<Forming>, api: Arc<Api>) -> Operations {
-        Operations { tokens, forming, api, broker: OnceLock::new(), clients: OnceLock::new() }
+    pub(crate) fn new(
+        tokens: Vec<Secret>,
+        forming: Arc<Forming>,
+        api: Arc<Api>,
+        status: Arc<Status>,
+    ) -> Operations {
+        Operations {
+            tokens,
+            forming,
+            api,
+            status,
+            broker: OnceLock::new(),
+            clients: OnceLock::new(),
+        }
     }
 
     pub(crate) fn set_broker(&self, broker: Broker) {
@@ -238,6 +248,7 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         leader: status.leader.map(|leader| leader.0),
         leader_silent_ms: status.leader_silent.map(|silent| silent.as_millis() as u64),
         serving: operations.clients().is_some_and(Clients::is_serving),
+        no_majority: operations.status.no_majority(),
         drain: match status.drain {
             Drain::Off => ClusterDrain::Off,
             Drain::Requested => ClusterDrain::Requested,
@@ -275,8 +286,7 @@ async fn transfer(
     Json(transfer): Json<TransferLeadership>,
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
-    operations.api.flush_audit_log().await;
-    membership.hand_over(transfer.member.map(MemberId), HAND_OVER).await?;
+    operations.api.transfer_leadership(membership, transfer.member.map(MemberId)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -131,7 +131,7 @@ impl Clients {
     }
 
     /// Why this node refuses clients, if it is a replica or its cluster is drained.
-    pub(super) fn refusal(&self) -> Option<&'static str> {
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
         self.0.as_ref()?.refusal()
     }
 

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router, middleware};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use isthmus_admin::LocalRequest;
+use isthmus_admin::{LocalRequest, Status};
 use isthmus_api::common::ErrorResponse;
 use isthmus_broker::Peer;
 use isthmus_broker::cluster::peer::PeerStream;
@@ -27,14 +27,20 @@ pub(crate) const LISTENER: &str = "http";
 /// The same for requests with this node's local credential. Clients cannot choose a name.
 pub(crate) const LOCAL_LISTENER: &str = "http-local";
 
+const UNREACHABLE: &str = "the leader does not respond. If it has failed, the other nodes elect a \
+                           new one within seconds: try again, or see `isthmus cluster status`";
+
+const INTERRUPTED: &str = "the leader does not respond any more, and may have carried out the \
+                           request: check its effect before you try again";
+
 /// Has `router` pass requests to the leader that only it can answer.
 pub(crate) fn passing(router: Router, operations: Arc<Operations>) -> Router {
     router.layer(middleware::from_fn_with_state(operations, pass))
 }
 
-/// Whether only the leader can answer. Each node answers for its own health, metrics, alarms and
-/// view of the cluster, and makes its own backup and support bundle. Changes of the cluster are the
-/// leader's.
+/// Whether only the leader can answer. Each node answers for its own health, metrics, alarms, ports
+/// and view of the cluster, and makes its own backup and support bundle. Changes of the cluster are
+/// the leader's.
 fn is_for_leader(path: &str) -> bool {
     match path {
         "/api/cluster/leader"
@@ -43,6 +49,7 @@ fn is_for_leader(path: &str) -> bool {
         | "/api/cluster/drain"
         | "/api/cluster/resume" => true,
         "/api/backup"
+        | "/api/listeners"
         | "/api/support-bundle"
         | "/api/health/checks/local-alarms"
         | "/api/health/checks/ready-to-serve-clients"
@@ -71,8 +78,9 @@ async fn pass(
     let Some(clients) = clients else { return next.run(request).await };
     let is_local = request.extensions().get::<LocalRequest>().is_some();
     let name = if is_local { LOCAL_LISTENER } else { LISTENER };
+    let status = &operations.status;
     if request.uri().path().starts_with("/api/cluster/") {
-        return answer(clients.leader(name, &peer).await, request, next).await;
+        return answer(status, clients.leader(name, &peer).await, request, next).await;
     }
     // A node that has just started may lack users and queues. Later requests do not wait, so that
     // the console stays responsive without a leader.
@@ -80,25 +88,35 @@ async fn pass(
     // Only its audit log entry needs the leader, and it is most useful when there is none.
     if request.uri().path() == "/api/log-level" {
         let leader = leader.filter(|leader| leader.is_ok() && clients.refusal().is_none());
-        return answer(leader, request, next).await;
+        return answer(status, leader, request, next).await;
     }
-    match clients.refusal() {
-        Some(reason) => not_leader(reason),
-        None => answer(leader, request, next).await,
+    if let Some(reason) = clients.refusal() {
+        return not_leader(reason);
     }
+    let response = answer(status, leader, request, next).await;
+    // Handlers know only that nobody leads, and would advise trying again.
+    let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+    is_unavailable.then(|| status.no_majority()).flatten().map_or(response, |it| not_leader(&it))
 }
 
 /// Has `leader` answer, or this node if there is none.
 async fn answer(
+    status: &Status,
     leader: Option<io::Result<impl PeerStream + 'static>>,
     request: Request,
     next: Next,
 ) -> Response {
-    match leader {
-        None => next.run(request).await,
-        Some(Ok(leader)) => forward(leader, request).await.unwrap_or_else(|error| failed(&error)),
-        Some(Err(error)) => failed(&error),
-    }
+    let (error, reason) = match leader {
+        None => return next.run(request).await,
+        Some(Ok(leader)) => match forward(leader, request).await {
+            Ok(response) => return response,
+            Err(error) => (error, INTERRUPTED),
+        },
+        Some(Err(error)) => (error, UNREACHABLE),
+    };
+    // Not in the response: nobody has logged in yet, and the error may name peers.
+    tracing::debug!(%error, "cannot pass a request to the leader");
+    not_leader(status.no_majority().as_deref().unwrap_or(reason))
 }
 
 impl Clients {
@@ -125,10 +143,6 @@ async fn forward(leader: impl PeerStream + 'static, mut request: Request) -> io:
     let mut answer = answer?.map(Body::new);
     answer.headers_mut().remove(header::CONNECTION);
     Ok(answer)
-}
-
-fn failed(error: &io::Error) -> Response {
-    not_leader(&format!("the leader does not respond: {error}"))
 }
 
 fn not_leader(reason: &str) -> Response {
@@ -162,6 +176,7 @@ mod tests {
             "/api/cluster/join",
             "/api/cluster/promote",
             "/api/backup",
+            "/api/listeners",
             "/api/health/checks/local-alarms",
             "/api/health/checks/port-listener/5672",
         ] {

@@ -147,6 +147,7 @@ pub(crate) fn mqtt_mapping(config: &Config) -> MqttMapping {
     MqttMapping {
         exchange: config.mqtt.exchange.as_str().into(),
         system_exchange: SYSTEM_EXCHANGE.into(),
+        authorizes_deliveries: config.mqtt.authorize_deliveries,
         swap: swapped_text,
         matches: |filter, topic| Filter::parse(filter).is_ok_and(|filter| filter.matches(topic)),
         is_filter: |filter| Filter::parse(filter).is_ok(),

@@ -76,7 +76,7 @@ impl Management {
         };
         let directory = Arc::clone(&users.directory);
         let (hashing, access_keys) = (users.hashing.clone(), users.access_keys.clone());
-        let api = Arc::new(Api::new(logins, directory, hashing, access_keys, status));
+        let api = Arc::new(Api::new(logins, directory, hashing, access_keys, Arc::clone(&status)));
         if let Some(single_sign_on) = &users.single_sign_on {
             api.set_single_sign_on(Arc::clone(single_sign_on));
         }
@@ -103,7 +103,7 @@ impl Management {
             isthmus_admin::router(admin.clone(), super::console::files(), Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {
             let tokens = config.cluster.tokens().cloned().collect();
-            Arc::new(Operations::new(tokens, Arc::clone(peers.forming()), Arc::clone(&api)))
+            Arc::new(Operations::new(tokens, Arc::clone(peers.forming()), Arc::clone(&api), status))
         });
         let router = match &operations {
             Some(operations) => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::Status;
+use isthmus_admin::{Outage, Status};
 use isthmus_broker::{Broker, NotReady};
 use tokio::time::Instant;
 
@@ -40,7 +40,13 @@ pub(super) async fn report(
         });
         // The leader stays ready at its limits, so that a load balancer still reaches the API.
         let reason = reason.or_else(|| (!is_leader).then(|| exhausted_limit(&connections))?);
-        status.set_service(is_leader, reason);
+        // A replica or a drained cluster would not serve clients with a majority either.
+        let lacks_majority = problem.is_some_and(is_caused_by_other_nodes)
+            && clients.refusal().is_none()
+            && broker.progress().is_isolated;
+        let outage =
+            if lacks_majority { Some(Outage::NoMajority) } else { reason.map(Outage::Other) };
+        status.set_service(is_leader, outage);
         if !matches!(problem, Some(NotReady::NoLeader | NotReady::LeaderUnreachable(_))) {
             contact_at = Instant::now();
         } else if contact_at.elapsed() >= DISCONNECT_AFTER {
@@ -61,6 +67,18 @@ pub(super) async fn report(
         }
         tokio::time::timeout(INTERVAL, changed).await.ok();
     }
+}
+
+/// Whether a lost majority explains the problem. It must not hide a fault of this node.
+fn is_caused_by_other_nodes(problem: NotReady) -> bool {
+    matches!(
+        problem,
+        NotReady::NoLeader
+            | NotReady::NoMajority
+            | NotReady::Stalled
+            | NotReady::LeaderUnreachable(_)
+            | NotReady::LeaderNotReady(_)
+    )
 }
 
 /// The limit that makes this node refuse new clients, if any.

@@ -54,6 +54,8 @@ pub(crate) struct Watch {
 struct State {
     evaluated_at: Option<Instant>,
     requested_at: Option<Instant>,
+    /// The nodes that were running at that request.
+    running_nodes: Vec<String>,
     onsets: Onsets,
     node: cluster::node_findings::Checks,
     encryption: encryption::findings::Checks,
@@ -154,9 +156,11 @@ impl Api {
         // In its own task, so that a client that disconnects does not cut an evaluation short.
         let evaluation = isthmus_tasks::reported("api-request", async move {
             let mut state = self.findings.state.lock().await;
-            if !is_within(state.requested_at, SHARED) {
+            // `/api/nodes` is never cached, and is shown beside the findings.
+            let running_nodes = self.running_node_names();
+            if !is_within(state.requested_at, SHARED) || state.running_nodes != running_nodes {
                 self.evaluate(&mut state).await?;
-                state.requested_at = state.evaluated_at;
+                (state.requested_at, state.running_nodes) = (state.evaluated_at, running_nodes);
             }
             Ok(self.findings.latest())
         })

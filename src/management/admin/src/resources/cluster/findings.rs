@@ -74,8 +74,9 @@ fn down(member: &Member, (running, all): (usize, usize), spare: usize) -> Findin
     let (title, reason) =
         (format!("Node {} {state}", member.name), format!("{reason}; {outlook}."));
     let finding = Finding::new(Kind::NodeAway, about(member), title, reason, advice);
-    // A new leader has not heard from anybody yet.
-    let grace = if member.silent.is_some() { Duration::ZERO } else { HEARD_WITHIN };
+    // A new leader has not heard from anybody yet, but health reports tell which nodes are there.
+    let is_expected = member.silent.is_none() && member.is_reachable;
+    let grace = if is_expected { HEARD_WITHIN } else { Duration::ZERO };
     finding.after(grace).graded(Severity::Warning, spare > 0 || !member.is_voter)
 }
 
@@ -213,6 +214,14 @@ mod tests {
     fn a_reachable_node_is_not_called_down() {
         let slow = Member { is_reachable: true, ..voter(false) };
         assert!(check(&[voter(true), voter(true), slow])[0].title.ends_with("is not replicating"));
+    }
+
+    #[test]
+    fn a_new_leader_waits_only_for_nodes_that_are_reachable() {
+        let grace = |is_reachable| {
+            check(&[voter(true), voter(true), Member { is_reachable, ..voter(false) }])[0].grace
+        };
+        assert_eq!([grace(true), grace(false)], [HEARD_WITHIN, Duration::ZERO]);
     }
 
     #[test]

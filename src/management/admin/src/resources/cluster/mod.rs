@@ -5,6 +5,7 @@ pub(crate) mod damage_findings;
 pub(crate) mod findings;
 mod health_checks;
 pub(crate) mod key_ring;
+mod leadership;
 mod memory;
 mod name;
 pub(crate) mod node_findings;
@@ -25,6 +26,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/nodes/{name}" monitoring memory::node "A node; `memory=true` adds its memory";
     get    "/api/nodes/{name}/memory" monitoring memory::absolute "A node's memory in bytes";
     get    "/api/nodes/{name}/memory/relative" monitoring memory::relative "A node's memory in percent";
+    post   "/api/nodes/{name}/lead" administrator leadership::transfer "Transfer leadership to a node, by its name or number; all clients must reconnect";
     get    "/api/cluster-name" management name::get "The name of the cluster";
     put    "/api/cluster-name" administrator name::put "Rename the cluster";
     get    "/api/health/checks/alarms" management health_checks::alarms "No alarm blocks publishers";

@@ -4,6 +4,7 @@ pub(crate) mod advisory_findings;
 pub(crate) mod certificate_findings;
 mod channels;
 pub(crate) mod consumers;
+mod endpoints;
 mod groups;
 mod refused;
 pub(crate) mod search;
@@ -28,6 +29,7 @@ use serde_json::{Value, json};
 use crate::api::caller::{Caller, Tag};
 use crate::api::columns::Columns;
 use crate::api::fields::match_field;
+use crate::api::findings::words::counted;
 use crate::api::pages::{Completed, Key, Part, Row, write_json};
 use crate::api::routes::{Route, table};
 use crate::api::signature::List;
@@ -36,6 +38,7 @@ use crate::api::{Api, ApiError, ApiState};
 pub(crate) use crate::mirror::connection_name as name;
 use crate::mirror::{Member, host_name, is_internal};
 use crate::pace;
+use crate::resources::audit_log::{Action, Changed};
 use crate::resources::streams;
 use crate::traffic::family;
 
@@ -49,6 +52,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/connection-groups/{by}" management groups::list "The largest groups of connections by application, user or address";
     get    "/api/connection-groups/{by}/connections" management groups::connections "The names of the connections in the group `name`";
     get    "/api/refused-clients" monitoring refused::list "Recently refused clients on all nodes, with the cause";
+    get    "/api/listeners" management endpoints::listeners "The ports at which the responding node accepts clients";
+    get    "/api/vhosts/{vhost}/aws-account" management endpoints::aws_account "The AWS account of a virtual host";
     get    "/api/vhosts/{vhost}/connections" management list_of_vhost "The connections to a virtual host";
     get    "/api/vhosts/{vhost}/channels" management channels::list_of_vhost "The channels in a virtual host";
     get    "/api/channels" management channels::list "All channels";
@@ -60,6 +65,9 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/stream/connections/{vhost}/{name}" management get_of_streams "A stream connection";
     delete "/api/stream/connections/{vhost}/{name}" management close_of_streams "Close a stream connection";
 };
+
+/// The kind of a closed connection in the audit log.
+const AUDITED: &str = "connection";
 
 /// The fields that a [`Member`] has.
 const ROSTER_FIELDS: [&str; 7] = [
@@ -111,6 +119,10 @@ impl Listed {
     fn rates(&self) -> [f64; 2] {
         let ConnectionStatus { id, received_bytes, sent_bytes, .. } = self.connection;
         self.shared.api.mirror.byte_rates(id, [received_bytes, sent_bytes])
+    }
+
+    fn throughput(&self) -> f64 {
+        self.rates().iter().sum()
     }
 
     fn tls(&self) -> Option<&TlsPeer> {
@@ -165,6 +177,7 @@ fields! {
         recv_oct_details: RateDetails::new(row.rates()[0]),
         send_oct: row.connection.sent_bytes,
         send_oct_details: RateDetails::new(row.rates()[1]),
+        throughput: row.throughput(),
         ssl: row.tls().is_some(),
         ssl_protocol: row.tls().map(|tls| tls.version.clone()),
         ssl_cipher: row.tls().map(|tls| tls.cipher.clone()),
@@ -244,6 +257,7 @@ impl Row for Listed {
             send_oct => Key::Number(self.connection.sent_bytes as f64),
             recv_oct_details.rate => Key::Number(self.rates()[0]),
             send_oct_details.rate => Key::Number(self.rates()[1]),
+            throughput => Key::Number(self.throughput()),
             channels => Key::Number(self.description()?.channels.len() as f64),
         })
     }
@@ -537,11 +551,16 @@ async fn close(
     if !caller.is(Tag::Administrator) && connection.user.as_ref() != Some(caller.user.name()) {
         return Err(ApiError::NotFound);
     }
-    if api.broker()?.close_connection(connection.id) {
-        Ok(StatusCode::NO_CONTENT)
-    } else {
-        Err(ApiError::NotFound)
+    let vhost = connection.vhost.as_deref().unwrap_or_default();
+    // The name alone says little once the connection is gone.
+    let of_user = connection.user.as_ref().map(|user| format!(" of user {user}"));
+    let name = wanted + &of_user.unwrap_or_default();
+    api.audit_intent(AUDITED, vhost, &name).await?;
+    if !api.broker()?.close_connection(connection.id) {
+        return Err(ApiError::NotFound);
     }
+    audit_closing(&api, vhost, &name);
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn close_of_user(
@@ -552,17 +571,24 @@ async fn close_of_user(
     if **caller.user.name() != *user {
         caller.must_be(Tag::Administrator)?;
     }
-    close_all_of(api.broker()?, &user);
+    api.audit_intent(AUDITED, "", &format!("all connections of user {user}")).await?;
+    let closed = close_all_of(api.broker()?, &user);
+    if closed > 0 {
+        audit_closing(&api, "", &format!("{} of user {user}", counted(closed, "connection")));
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Closes every connection of a user.
-pub(crate) fn close_all_of(broker: &Broker, user: &str) {
-    for connection in broker.connections() {
-        if connection.user.as_deref() == Some(user) {
-            broker.close_connection(connection.id);
-        }
-    }
+fn audit_closing(api: &Api, vhost: &str, name: &str) {
+    let mut change = Changed::new(Action::Deleted, AUDITED, vhost, name);
+    change.operation = Some("closed");
+    api.audit_change(change);
+}
+
+/// Closes every connection of a user, and returns how many there were.
+pub(crate) fn close_all_of(broker: &Broker, user: &str) -> u64 {
+    let own = broker.connections().into_iter().filter(|it| it.user.as_deref() == Some(user));
+    own.filter(|connection| broker.close_connection(connection.id)).count() as u64
 }
 
 /// A connection as other objects refer to it.

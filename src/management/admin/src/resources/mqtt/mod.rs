@@ -35,6 +35,8 @@ pub struct MqttMapping {
     pub exchange: Arc<str>,
     /// The exchange of topics that start with `$`.
     pub system_exchange: Arc<str>,
+    /// Whether every subscription is accepted, and each delivery is checked instead.
+    pub authorizes_deliveries: bool,
     /// Converts a routing key to a topic, or back.
     pub swap: fn(&str) -> String,
     /// Whether a topic filter is valid and matches a topic.

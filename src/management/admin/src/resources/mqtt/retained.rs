@@ -39,7 +39,7 @@ impl MqttMapping {
         }
     }
 
-    fn check_filter(&self, filter: Option<&str>) -> Result<(), ApiError> {
+    pub(crate) fn check_filter(&self, filter: Option<&str>) -> Result<(), ApiError> {
         let Some(filter) = filter.filter(|filter| !(self.is_filter)(filter)) else { return Ok(()) };
         Err(ApiError::Invalid(format!(
             "'{}' is not a topic filter: + and # must be whole levels, and # the last",

@@ -114,8 +114,11 @@ async fn end(
     if user != *caller.user.name() && !caller.is(Tag::Administrator) {
         return Err(ApiError::NotFound);
     }
-    let op = ManageOp::EndSession { vhost: key.vhost, client: key.client };
+    let ClientKey { vhost, client } = key;
+    api.audit_intent("session", &vhost, &client).await?;
+    let op = ManageOp::EndSession { vhost: Arc::clone(&vhost), client: Arc::clone(&client) };
     api.operator().await?.ask(|token| Command::Manage { token, op }).await?;
+    api.audit(Action::Deleted, "session", &vhost, &client);
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -171,6 +171,7 @@ const HARMLESS: &[&str] = &[
     "post /api/migrations/{vhost}/mqtt-import",
     "post /api/migrations/{vhost}/preview",
     "post /api/migrations/{vhost}/{name}/{action}",
+    "post /api/nodes/{name}/lead",
     "post /api/oidc-callback",
     "post /api/oidc-login",
     "post /api/oidc-refresh",
