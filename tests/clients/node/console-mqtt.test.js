@@ -20,6 +20,8 @@ function inbox() {
   return { next, onMessage: (message) => { arrived.push(message); wake() }, onClose: () => {} }
 }
 
+const GUEST = { user: 'guest', password: 'guest' }
+
 const text = ({ payload }) => new TextDecoder().decode(payload)
 
 test('packets are found whatever pieces they come in', () => {
@@ -34,7 +36,7 @@ test('packets are found whatever pieces they come in', () => {
 
 test('messages go out and come in', { timeout: 20_000 }, async () => {
   const received = inbox()
-  const client = await connect('guest', 'guest', received)
+  const client = await connect(GUEST, received)
   await client.subscribe('console/+')
   await client.publish('console/a', 'hello ä', false)
   const { topic, isRetained, ...message } = await received.next()
@@ -42,7 +44,7 @@ test('messages go out and come in', { timeout: 20_000 }, async () => {
   await client.publish('console/b', 'x'.repeat(100_000), true)
   assert.equal(text(await received.next()).length, 100_000)
   const later = inbox()
-  const second = await connect('guest', 'guest', later)
+  const second = await connect(GUEST, later)
   await second.subscribe('console/b')
   assert.equal((await later.next()).isRetained, true)
   await second.publish('console/b', '', true)
@@ -51,5 +53,5 @@ test('messages go out and come in', { timeout: 20_000 }, async () => {
 })
 
 test('a wrong password is refused', { timeout: 20_000 }, async () => {
-  await assert.rejects(connect('guest', 'wrong', inbox()), /Unknown user or wrong password/)
+  await assert.rejects(connect({ ...GUEST, password: 'wrong' }, inbox()), /unknown or blocked, or the password is wrong/)
 })

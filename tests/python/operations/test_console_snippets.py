@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from urllib.parse import quote, unquote
 
 import pytest
 
@@ -25,31 +26,36 @@ RUN = [f"python-{name}" for name in ("amqp", "amqp10", "mqtt", "stomp", "stream"
 WRITE_ALL = """
 const { PROTOCOLS, SNIPPETS } = await import(`${process.argv[1]}/snippets.js`)
 const { AWS_SNIPPETS } = await import(`${process.argv[1]}/aws-snippets.js`)
-const ports = JSON.parse(process.argv[2])
+const { ports, ...target } = JSON.parse(process.argv[2])
 console.log(JSON.stringify(Object.fromEntries(Object.entries({ ...SNIPPETS, ...AWS_SNIPPETS }).map(
   ([name, { file, protocol, text }]) =>
-    [name, [file, text('127.0.0.1', ports[PROTOCOLS[protocol].listener], 'guest')]]))))
+    [name, [file, text({ ...target, host: '127.0.0.1', port: ports[PROTOCOLS[protocol].listener] })]]))))
 """
 
 
-@pytest.fixture(scope="module")
-def programs(tmp_path_factory):
-    """A broker, and the name and the text of each program's file."""
+@pytest.fixture(scope="module", params=["/", "team a%20"])
+def programs(tmp_path_factory, request):
+    """A broker, a virtual host's path, and the name and the text of each program's file."""
     settings = {"listeners.stream": "127.0.0.1:0"}
     with Broker(tmp_path_factory.mktemp("snippets") / "data", settings) as broker:
-        command = ["node", "--input-type=module", "-e", WRITE_ALL, PAGE, json.dumps(broker.ports)]
-        yield broker, json.loads(subprocess.check_output(command))
+        vhost = quote(request.param, safe="")
+        ask(broker, "PUT", f"vhosts/{vhost}", {})
+        ask(broker, "PUT", f"permissions/{vhost}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
+        account = ask(broker, "GET", f"vhosts/{vhost}/aws-account").json["id"]
+        target = {"ports": broker.ports, "user": "guest", "vhost": request.param, "account": account}
+        command = ["node", "--input-type=module", "-e", WRITE_ALL, PAGE, json.dumps(target)]
+        yield broker, vhost, json.loads(subprocess.check_output(command))
 
 
 @pytest.mark.browser
 @pytest.mark.parametrize("name", RUN)
 def test_a_program_receives_its_message(programs, tmp_path, name):
-    broker, texts = programs
+    broker, vhost, texts = programs
     file, text = texts[name]
     (tmp_path / file).write_text(text)
     (tmp_path / "node_modules").symlink_to(ROOT / "tests" / "clients" / "node" / "node_modules")
     # Otherwise the program could receive the message of the one before.
-    ask(broker, "DELETE", "queues/%2F/hello")
+    ask(broker, "DELETE", f"queues/{vhost}/hello")
     login = {"PASSWORD": "guest", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
     with subprocess.Popen(
         [sys.executable, "-u", file] if file.endswith(".py") else ["node", file],
@@ -71,6 +77,7 @@ def test_a_program_receives_its_message(programs, tmp_path, name):
                 more = program.stdout.read(4096)
                 assert more, output
                 output += more
+            assert {one["vhost"] for one in ask(broker, "GET", "connections").json} <= {unquote(vhost), ""}
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(program.pid, signal.SIGKILL)

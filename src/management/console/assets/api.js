@@ -81,6 +81,10 @@ export async function logIn(name, password) {
  */
 export const loginSettings = () => /** @type {Promise<Api.LoginMethods>} */ (send('GET', 'auth')).catch(() => ({}))
 
+/** Why the API serves nobody, not even a login; `null` if it does. @returns {Promise<string | null>} */
+export const whyUnavailable = () => send('GET', 'auth')
+  .then(() => null, (error) => error.status === 503 || error.status === 0 ? error.message : null)
+
 /** @param {string} redirectUri @returns {Promise<string>} the provider's login page */
 export async function startSingleSignOn(redirectUri) {
   const reauthenticate = localStorage.getItem(REAUTHENTICATE) !== null
@@ -266,18 +270,20 @@ export async function alarms() {
 }
 
 /**
- * @typedef {object} Health what the node that serves this page says of itself
- * @property {string} status
- * @property {'single' | 'leader' | 'standby'} role
+ * @typedef {object} Health what the node that serves this page says of itself, also without a login
+ * @property {'single' | 'leader' | 'standby' | 'replica'} role
  * @property {string} version
  * @property {number} uptime_s
  * @property {string[]} alarms
+ * @property {string} [reason] why it is not ready
+ * @property {boolean} [no_majority]
+ * @property {string[]} [advice]
  */
 
 /** @returns {Promise<Health>} */
 export async function health() {
-  // 503 says that the node is not ready, with the same body.
-  const answer = await reach('health/ready', { signal: AbortSignal.timeout(TIMEOUT_MS) })
+  // It has the same report as `health/ready`, whose status 503 browsers would log as an error.
+  const answer = await reach('health/live', { signal: AbortSignal.timeout(TIMEOUT_MS) })
   const report = parsed(await answer.text())
   if (report?.role) return report
   throw new ApiError(answer.status, 'The node does not report its health')

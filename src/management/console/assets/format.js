@@ -64,3 +64,9 @@ export function plain(value) {
   if (typeof value === 'string') return value
   return stringifyJson(value)
 }
+
+/** The broker's errors begin in lower case and have no full stop. @param {unknown} failure */
+export function sentence(failure) {
+  const text = failure instanceof Error ? failure.message : String(failure)
+  return `${text.charAt(0).toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`
+}

@@ -4,6 +4,7 @@ import { whenLoggedOut, whoIs } from './api.js'
 import { fill, link } from './dom.js'
 import { showFrame, showPage, showRefreshed } from './frame/frame.js'
 import { loginDialog, loginPage } from './frame/login.js'
+import { waitForService } from './frame/outage.js'
 import { returnFromProvider } from './frame/single-sign-on.js'
 import { refreshGuards } from './permissions.js'
 import { refreshNow, show, whenAsked } from './poll.js'
@@ -47,6 +48,6 @@ function enter(user) {
 
 /** @type {unknown} */
 let failure
-const user = await returnFromProvider().then((user) => user ?? whoIs(), (error) => { failure = error })
+const user = await returnFromProvider().then((user) => user ?? waitForService().then(whoIs), (error) => { failure = error })
 if (user) enter(user)
 else fill(document.body, await loginPage(enter, failure))

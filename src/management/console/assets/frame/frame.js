@@ -9,6 +9,7 @@ import { notice } from '../ui/card.js'
 import { icon, logo } from '../ui/icons.js'
 import { announce, announcements } from '../ui/toast.js'
 import { userName } from '../user.js'
+import { withCommands } from './outage.js'
 import { searchBox } from './search.js'
 import { listenToKeys, showShortcuts } from './shortcuts.js'
 import { themeButton } from './theme.js'
@@ -20,6 +21,9 @@ const more = el('button', { type: 'button', 'aria-expanded': 'false', 'aria-cont
   onclick: () => setMenu(!sidebar.classList.contains('expanded')) }, icon('menu'), 'More')
 const sidebar = el('nav', { class: 'sidebar', id: 'sidebar', 'aria-label': 'Pages', onclick: () => setMenu(false) })
 const tabBar = el('nav', { class: 'tab-bar', 'aria-label': 'Main pages' })
+
+/** @type {string | null} */
+let shownError = null
 
 /** Opens or closes the menu on phones. @param {boolean} isOpen */
 function setMenu(isOpen) {
@@ -97,6 +101,7 @@ export function showRefreshed({ answeredAt, error }) {
   main.classList.toggle('old', error !== null)
   const text = isFirst ? `Could not load this page: ${error}` : `Not updated since ${time(answeredAt)}: ${error}`
   // The same error is not read out again and again.
-  if (error !== null && (stale.hidden || !stale.textContent.endsWith(error))) fill(stale, notice('danger', text))
+  if (error !== null && (stale.hidden || error !== shownError)) fill(stale, notice('danger', ...withCommands(text)))
+  shownError = error
   stale.hidden = error === null
 }

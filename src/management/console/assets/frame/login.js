@@ -2,6 +2,7 @@
 
 import { ApiError, logIn, loginSettings } from '../api.js'
 import { el, field, fill } from '../dom.js'
+import { sentence } from '../format.js'
 import { notice } from '../ui/card.js'
 import { icon, logo } from '../ui/icons.js'
 import { goToProvider } from './single-sign-on.js'
@@ -21,12 +22,6 @@ function guestHelp() {
     el('p', {}, 'The user ', el('b', {}, 'guest'), ' may log in only on the broker’s own machine. Open ',
       el('code', {}, local), ' there, or create an administrator there:'),
     el('pre', {}, 'isthmus users create NAME --tags administrator'))
-}
-
-/** The broker's errors begin in lower case and have no full stop. @param {unknown} failure */
-function sentence(failure) {
-  const text = failure instanceof Error ? failure.message : String(failure)
-  return `${text.charAt(0).toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`
 }
 
 /**

@@ -8,7 +8,7 @@ import amqplib from 'amqplib'
 import mqtt from 'mqtt'
 import rhea from 'rhea'
 
-import { MARKUP, PORTS, checkPage, messages, open, session } from '../console.js'
+import { MARKUP, PORTS, checkPage, messages, open, session, visit } from '../console.js'
 
 const s = session()
 const clients = []
@@ -152,17 +152,59 @@ test('a retained payload with markup stays text, and is deleted', async () => {
   assert.deepEqual(await s.api('GET', 'mqtt/retained?system=false'), [])
 })
 
-test('the test client subscribes and publishes', async () => {
-  const { page } = s
+test('the test client says why it is refused, and then subscribes and publishes', async () => {
+  const { page, api } = s
+  await api('PUT', 'vhosts/plant', {})
+  await api('PUT', 'users/dev1', { password: 'secret', tags: 'management' })
+  await api('PUT', 'permissions/plant/dev1', { configure: '', write: '', read: '', publish: ['tried/here'], subscribe: ['tried/+'] })
+  await api('PUT', 'blocks/user/dev1', {})
   await tab('Test client')
-  await page.getByLabel('Password').fill('guest')
+  await page.getByLabel('User', { exact: true }).fill('dev1')
+  await page.getByLabel('Password').fill('secret')
   await press('Connect')
+  await page.getByText("the user 'dev1' is blocked").waitFor()
+  await api('DELETE', 'blocks/user/dev1')
+  await press('Connect')
+  await page.getByRole('alert').filter({ hasText: /refused.*(vhost|virtual host) '?\// }).waitFor()
+  await page.getByLabel('Virtual host').fill('plant')
+  await press('Connect')
+  await page.getByLabel('Topic filter').fill(' tried/+ ')
   await press('Subscribe')
   await page.getByText('Subscribed.').waitFor()
-  await page.getByLabel('Topic', { exact: true }).fill('tried/here')
+  await page.getByLabel('Topic', { exact: true }).fill('tried/here ')
   await page.getByLabel('Payload', { exact: true }).fill(MARKUP)
   await press('Publish')
   await cell(MARKUP).waitFor()
+})
+
+test('the permission test takes MQTT topics', async () => {
+  const { page } = s
+  await open(page, 'users/dev1?tab=test')
+  await page.getByLabel('Virtual host').fill('plant')
+  await page.getByLabel('Operation').selectOption('Publish to an MQTT topic')
+  await page.getByLabel('MQTT topic', { exact: true }).fill('tried/here')
+  await press('Test permission')
+  await page.getByText("Allowed: the MQTT filter 'tried/here' covers 'tried/here'").waitFor()
+  await checkPage(page)
+})
+
+test('"Connect a client" gives a limited user the port and virtual host', async (context) => {
+  const page = await visit(s.browser, `${s.base}#/connect`)
+  context.after(() => page.context().close())
+  await page.getByLabel('User', { exact: true }).fill('dev1')
+  await page.getByLabel('Password').fill('secret')
+  await page.keyboard.press('Enter')
+  await page.getByText(new RegExp(`${PORTS.amqp},\\s+virtual_host="plant"`)).waitFor()
+})
+
+test('the busiest connection is found', async (context) => {
+  const { page } = s
+  const busy = await device('zz-busy')
+  const sending = setInterval(() => busy.publish('noise', 'x'.repeat(1_000)), 100)
+  context.after(() => clearInterval(sending))
+  await open(page, 'connections')
+  await press('Throughput')
+  await page.locator('tbody tr').first().filter({ hasText: /zz-busy.*\/s/ }).waitFor()
 })
 
 test('"Connect a client" notices a new connection', async () => {

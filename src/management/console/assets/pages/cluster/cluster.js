@@ -1,9 +1,10 @@
 // The cluster: its nodes, listeners, backups and alerts. The page also works without a leader.
 
-import { get } from '../../api.js'
-import { el, field, patch, setText } from '../../dom.js'
-import { count, counted } from '../../format.js'
+import { get, path } from '../../api.js'
+import { el, field, patch, select, setText } from '../../dom.js'
+import { count, counted, sentence } from '../../format.js'
 import { setClusterName } from '../../frame/frame.js'
+import { adviceList, withCommands } from '../../frame/outage.js'
 import { refreshNow } from '../../poll.js'
 import { badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
@@ -11,7 +12,7 @@ import { notice, slot, stats } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { tabs } from '../../ui/tabs.js'
 import { may } from '../../user.js'
-import { findingNotices, getFindings, healthBadge } from '../overview/findings.js'
+import { agreeingWith, findingNotices, getFindings, healthBadge } from '../overview/findings.js'
 import { alerts } from './alerts.js'
 import { backups } from './backups.js'
 import { diagnostics } from './diagnostics.js'
@@ -35,25 +36,30 @@ export function cluster() {
     { name: 'diagnostics', label: 'Diagnostics', open: diagnostics },
   ])
 
+  const transfer = button('Transfer leadership', () => transferLeadership(known.nodes), { tag: 'administrator' })
+  transfer.hidden = true
+
   async function refresh() {
     known = await getNodes()
-    const isServing = known.isComplete || !known.nodes[0].being_drained
+    const { nodes, own: { reason, advice = [] } = {} } = known
+    const isServing = !reason
     // Without a leader, these requests would wait for an election.
     const findings = isServing ? await getFindings(ABOUT).catch(() => null) : null
     if (isServing) setText(name, (await /** @type {Promise<Api.ClusterName>} */ (get('cluster-name'))
       .catch(() => null))?.name ?? name.textContent)
-    const ofNodes = findings?.filter(({ about }) => about?.kind === ABOUT.kind)
-    patch(state, ofNodes ? healthBadge(ofNodes) : !isServing && status('Not serving clients', 'danger'))
+    const ofNodes = findings && agreeingWith(findings, nodes).filter(({ about }) => about?.kind === ABOUT.kind)
+    patch(state, ofNodes ? healthBadge(ofNodes, nodes) : !isServing && status('Not serving clients', 'danger'))
     notices.update(!isServing && notice('danger', el('b', {}, 'This node is not serving clients'),
-      el('p', {}, 'It is starting or stopping, cannot reach a majority of the nodes, is a replica, or is drained.')),
+      el('p', {}, ...withCommands(sentence(reason))), advice.length > 0 && adviceList(advice)),
     ...findingNotices(ofNodes ?? [], ABOUT))
     numbers.node.hidden = !known.isComplete
-    numbers.update(summary(known.nodes))
+    numbers.update(summary(nodes))
+    transfer.hidden = !known.isComplete || !nodes.some((node) => node.cluster_role === 'standby')
     await views.refresh()
   }
   return {
     title: 'Cluster', description: name, badges: state, refresh,
-    actions: [button('Rename', () => rename(name.textContent), { tag: 'administrator', icon: 'edit' })],
+    actions: [transfer, button('Rename', () => rename(name.textContent), { tag: 'administrator', icon: 'edit' })],
     content: [notices.node, numbers.node, views.node],
   }
 }
@@ -81,7 +87,7 @@ function summary(nodes) {
 /** @param {() => { nodes: Node[], isComplete: boolean }} latest @returns {import('../../ui/tabs.js').View} */
 function nodeCards(latest) {
   const [cards, limited] = [el('div', { class: 'node-cards' }), slot()]
-  const commands = notice('info', 'To add or remove a node, or to transfer leadership, run ',
+  const commands = notice('info', 'To add or remove a node, run ',
     el('code', {}, 'isthmus cluster'), ' on any node.')
 
   async function refresh() {
@@ -91,6 +97,22 @@ function nodeCards(latest) {
       'Only the node that serves this page is shown. The others require the monitoring tag.'))
   }
   return { content: [cards, limited.node, may('administrator') && commands], refresh }
+}
+
+/** @param {Node[]} nodes */
+function transferLeadership(nodes) {
+  const standbys = nodes.filter((node) => node.cluster_role === 'standby' && node.running)
+  if (standbys.length === 0) throw new Error('No standby is running.')
+  const leader = nodes.find((node) => node.cluster_role === 'leader')
+  const heir = select({}, standbys.map(({ name, problems = [] }) => [name, problems.length > 0 ? `${name} (${problems.join(', ')})` : name]),
+    standbys.find((node) => !node.problems?.length)?.name)
+  ask({
+    title: 'Transfer leadership', action: 'Transfer leadership', busy: 'Transferring…', done: 'Leadership transferred.',
+    content: [field('New leader', heir, leader && `${leader.name} is the leader now.`),
+      notice('warning', 'All clients are disconnected, and must reconnect. Unacknowledged messages are redelivered, and ',
+        'publishers must repeat what was not confirmed. Exclusive queues end with their connections; other queues keep their messages.')],
+    requests: () => [{ method: 'POST', path: path`nodes/${heir.value}/lead` }],
+  })
 }
 
 /** @param {string} current */

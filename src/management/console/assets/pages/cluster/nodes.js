@@ -19,19 +19,20 @@ const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining', replic
 
 /**
  * All nodes. Without a leader, or without the monitoring tag, only the node that serves this page.
- * @returns {Promise<{ nodes: Node[], isComplete: boolean }>}
+ * @returns {Promise<{ nodes: Node[], isComplete: boolean, own?: import('../../api.js').Health }>}
  */
 export async function getNodes() {
   const nodes = may('monitoring') ? await /** @type {Promise<Node[]>} */ (get('nodes')).catch(() => null) : null
-  return nodes ? { nodes, isComplete: true } : { nodes: [await thisNode()], isComplete: false }
+  if (nodes) return { nodes, isComplete: true }
+  const [own, found] = await Promise.all([health(), metrics().catch(() => new Map())])
+  return { nodes: [thisNode(own, found)], isComplete: false, own }
 }
 
-/** @returns {Promise<Node>} */
-async function thisNode() {
-  const [own, found] = await Promise.all([health(), metrics().catch(() => new Map())])
+/** @param {import('../../api.js').Health} own @param {Map<string, number>} found its metrics @returns {Node} */
+function thisNode(own, found) {
   return {
     name: 'This node', running: true, cluster_role: own.role === 'single' ? undefined : own.role,
-    being_drained: own.status !== 'ready', uptime: own.uptime_s * 1_000, version: own.version,
+    being_drained: Boolean(own.reason), uptime: own.uptime_s * 1_000, version: own.version,
     mem_used: found.get('process_resident_memory_bytes'), mem_limit: found.get('memory_limit_bytes'),
     mem_alarm: own.alarms.includes('memory'), disk_free_alarm: own.alarms.includes('disk'),
     disk_free: found.get('disk_free_bytes'), disk_free_limit: found.get('disk_free_limit_bytes'),
@@ -95,6 +96,7 @@ export function nodeHealth() {
         el('small', {}, details.filter(Boolean).join(' · ')), el('div', { class: 'node-meters' }, ...meters(one))]
     }))
     node.hidden = false
+    return nodes
   }
   return { node, refresh }
 }

@@ -6,15 +6,18 @@ import { inUrl, quoted, word } from './snippets.js'
 
 const KEY = 'AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test'
 
-/** @param {string} host @param {number} port */
-const endpoint = (host, port) => `http://${inUrl(host)}:${port}`
+/** The account of the default virtual host, which an endpoint need not name. */
+export const DEFAULT_ACCOUNT = '000000000000'
+
+/** @param {import('./snippets.js').Target} target */
+const endpoint = ({ host, port, account }) => `http://${inUrl(host)}:${port}${account === DEFAULT_ACCOUNT ? '' : `/${account}`}`
 
 /** @param {'sqs' | 'sns'} protocol @param {string} send @returns {Snippet} */
 const python = (protocol, send) => ({
   protocol, label: 'Python (boto3)', file: 'hello.py', install: 'pip install boto3', run: `${KEY} python hello.py`,
-  text: (host, port) => `import boto3
+  text: (target) => `import boto3
 
-broker = {"endpoint_url": ${quoted(endpoint(host, port))}, "region_name": "us-east-1"}
+broker = {"endpoint_url": ${quoted(endpoint(target))}, "region_name": "us-east-1"}
 queue = boto3.resource("sqs", **broker).create_queue(QueueName="hello")
 ${send}
 while True:
@@ -28,10 +31,10 @@ while True:
 const javascript = (protocol, send) => ({
   protocol, label: 'Node.js (AWS SDK)', file: 'hello.mjs', run: `${KEY} node hello.mjs`,
   install: `npm install @aws-sdk/client-sqs${protocol === 'sns' ? ' @aws-sdk/client-sns' : ''}`,
-  text: (host, port) => `${protocol === 'sns' ? "import { SNS } from '@aws-sdk/client-sns'\n" : ''
+  text: (target) => `${protocol === 'sns' ? "import { SNS } from '@aws-sdk/client-sns'\n" : ''
   }import { SQS } from '@aws-sdk/client-sqs'
 
-const broker = { endpoint: ${quoted(endpoint(host, port))}, region: 'us-east-1' }
+const broker = { endpoint: ${quoted(endpoint(target))}, region: 'us-east-1' }
 const sqs = new SQS(broker)
 const { QueueUrl } = await sqs.createQueue({ QueueName: 'hello' })
 ${send}
@@ -48,8 +51,8 @@ while (true) {
 /** @param {'sqs' | 'sns'} protocol @param {string} send @returns {Snippet} */
 const shell = (protocol, send) => ({
   protocol, label: 'Shell (AWS CLI)', file: 'hello.sh', install: 'pip install awscli', run: `${KEY} bash hello.sh`,
-  text: (host, port) => `set -e
-broker=(--endpoint-url ${word(endpoint(host, port))} --region us-east-1 --output text)
+  text: (target) => `set -e
+broker=(--endpoint-url ${word(endpoint(target))} --region us-east-1 --output text)
 queue=$(aws "\${broker[@]}" sqs create-queue --queue-name hello)
 ${send}
 while true; do

@@ -1,27 +1,32 @@
 // A program to copy, and a status that turns green once it has connected.
 
 import { query, setQuery } from '../../address.js'
-import { get } from '../../api.js'
+import { get, path, vhostNames } from '../../api.js'
 import { el, field, fill, link, patch, select } from '../../dom.js'
+import { refreshNow } from '../../poll.js'
 import { status } from '../../ui/badge.js'
-import { card, stack } from '../../ui/card.js'
+import { card, notice, slot, stack } from '../../ui/card.js'
 import { codeBlock } from '../../ui/copy.js'
 import { userName } from '../../user.js'
 import { addressOf, clientOf } from '../connections/connections.js'
-import { AWS_SNIPPETS } from './aws-snippets.js'
+import { AWS_SNIPPETS, DEFAULT_ACCOUNT } from './aws-snippets.js'
 import { PROTOCOLS, SNIPPETS } from './snippets.js'
 
 const ALL = { ...SNIPPETS, ...AWS_SNIPPETS }
 
 /**
- * The ports of the listeners by name. Unknown behind a proxy or a port mapping, where clients use others.
- * @returns {Promise<Map<string, number>>}
+ * The port for the programs, none of which uses TLS, and what the user must know about it.
+ * @param {Api.ListenerPort[]} listeners @param {string} protocol
+ * @returns {{ port: number, warning?: string }}
  */
-async function listenerPorts() {
-  const { listeners = [] } = /** @type {Partial<import('../../api.js').With<Api.Overview, 'listeners'>>} */ (
-    await get('overview?columns=listeners').catch(() => ({})))
-  const isDirect = listeners.some(({ port }) => String(port) === location.port)
-  return new Map(isDirect ? listeners.map(({ protocol, port }) => [protocol, port]) : [])
+function portOf(listeners, protocol) {
+  const { listener, port: usual } = PROTOCOLS[protocol]
+  const names = listener === 'aws' ? [listener] : [listener, 'any']
+  const find = (/** @type {string} */ suffix) => names.flatMap((name) => listeners.filter((one) => one.protocol === name + suffix)).at(0)
+  const [plain, secure] = [find(''), find('/ssl')]
+  if (plain) return { port: plain.port }
+  if (secure) return { port: secure.port, warning: 'This port requires TLS. Add your client’s TLS options to the program.' }
+  return { port: usual, warning: `This node does not accept this protocol. An operator can enable listeners.${listener}.` }
 }
 
 /** Watches for a connection that was not there when the page was opened. */
@@ -64,10 +69,13 @@ export function connect() {
   const port = el('input', { type: 'number', min: 1, max: 65_535, oninput: write })
   const user = el('input', { value: userName(), oninput: write, autocapitalize: 'none', spellcheck: 'false' })
   const userField = field('User', user)
-  const example = stack()
+  const vhost = select({ onchange: refreshNow }, ['/'])
+  const [example, warnings] = [stack(), slot()]
   const connected = connectionStatus()
-  /** @type {Map<string, number> | undefined} */
-  let ports
+  /** @type {Api.ListenerPort[] | undefined} */
+  let listeners
+  /** The virtual host of the programs, with its AWS account. @type {{ vhost: string, account: string } | undefined} */
+  let place
 
   function chooseProtocol() {
     const offered = Object.entries(ALL).filter(([, snippet]) => snippet.protocol === protocol.value)
@@ -78,26 +86,39 @@ export function connect() {
   }
 
   function choosePort() {
-    const { listener, port: usual } = PROTOCOLS[protocol.value]
-    port.value = String(ports?.get(listener) ?? usual)
+    if (!listeners) return
+    const chosen = portOf(listeners, protocol.value)
+    const isDirect = listeners.some((one) => String(one.port) === location.port)
+    port.value = String(chosen.port)
+    warnings.update(chosen.warning && notice('warning', chosen.warning),
+      !isDirect && notice('info', 'You reach this console through a proxy or a port mapping, so clients may need another host and port.'),
+      vhost.length === 0 && notice('warning', 'You have no permissions in any virtual host.'))
     write()
   }
 
   function write() {
+    if (!place) return
     const snippet = ALL[language.value]
-    fill(example, ...steps(snippet, snippet.text(host.value, Number(port.value), user.value)))
+    fill(example, ...steps(snippet, snippet.text({ ...place, host: host.value.trim(), port: Number(port.value), user: user.value.trim() })))
   }
 
   async function refresh() {
-    if (!ports) {
-      ports = await listenerPorts()
+    if (!listeners) {
+      const [ports, vhosts] = await Promise.all([/** @type {Promise<Api.ListenerPort[]>} */ (get('listeners')), vhostNames()])
+      fill(vhost, ...vhosts.map(({ name }) => el('option', { value: name, selected: name === '/' }, name)))
+      listeners = ports
       choosePort()
+    }
+    const name = vhost.value || '/'
+    if (place?.vhost !== name) {
+      place = { vhost: name, account: vhost.value ? /** @type {Api.AwsAccount} */ (await get(path`vhosts/${name}/aws-account`)).id : DEFAULT_ACCOUNT }
+      write()
     }
     await connected.refresh()
   }
   chooseProtocol()
   const settings = card({ title: 'Client' }, field('Protocol', protocol), field('Language', language),
-    field('Host', host), field('Port', port), userField)
+    field('Host', host), field('Port', port), field('Virtual host', vhost), userField, warnings.node)
   return { title: 'Connect a client', description: 'A complete program that sends a message and receives it.', refresh,
     content: [el('div', { class: 'connect' }, stack(settings, connected.node), card({}, example))] }
 }

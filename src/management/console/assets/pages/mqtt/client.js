@@ -17,6 +17,16 @@ const DISCONNECT = 0xe0
 /** What a subscription is refused with. */
 const SUBSCRIPTION_REFUSED = 0x80
 
+/** @type {Record<number, string>} by the code of a CONNACK. The broker does not tell a client that it is blocked. */
+const REFUSALS = {
+  3: 'The broker is unavailable, or a connection limit is reached',
+  4: 'The login was refused: the user is unknown or blocked, or the password is wrong',
+  5: 'Access was refused: the user may have no permissions in this virtual host',
+}
+
+/** The broker has refused the connection. */
+export class Refused extends Error {}
+
 /** @typedef {{ topic: string, payload: Uint8Array, isRetained: boolean }} Received */
 /** @typedef {Uint8Array<ArrayBuffer>} Bytes */
 
@@ -73,11 +83,10 @@ export function message(first, body) {
 
 /**
  * Logs in, and returns what can be done.
- * @param {string} user
- * @param {string} password
+ * @param {{ user: string, password: string, clientId?: string }} login
  * @param {{ onMessage: (message: Received) => void, onClose: () => void }} events
  */
-export async function connect(user, password, { onMessage, onClose }) {
+export async function connect({ user, password, clientId = '' }, { onMessage, onClose }) {
   const url = new URL('ws', document.baseURI)
   url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
   const socket = new WebSocket(url, SUBPROTOCOL)
@@ -135,7 +144,7 @@ export async function connect(user, password, { onMessage, onClose }) {
     socket.addEventListener('close', () => reject(new Error('The broker refused the WebSocket connection. ' +
       `Check that websocket.origins includes ${location.origin}`)), { once: true })
   })
-  const login = packet(CONNECT, string('MQTT'), [4, 0xc2], short(KEEP_ALIVE_S), string(''),
+  const login = packet(CONNECT, string('MQTT'), [4, 0xc2], short(KEEP_ALIVE_S), string(clientId),
     string(user), string(password))
   const refusal = await ask(0, login).catch((error) => {
     socket.close()
@@ -143,8 +152,7 @@ export async function connect(user, password, { onMessage, onClose }) {
   })
   if (refusal !== 0) {
     socket.close()
-    throw new Error(refusal === 4 || refusal === 5 ? 'Unknown user or wrong password'
-      : `The broker refused the connection (code ${refusal})`)
+    throw new Refused(REFUSALS[refusal] ?? `The broker refused the connection (code ${refusal})`)
   }
   const pinging = setInterval(() => socket.send(packet(PINGREQ)), KEEP_ALIVE_S * 500)
   socket.addEventListener('close', () => {

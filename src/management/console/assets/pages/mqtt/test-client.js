@@ -1,16 +1,17 @@
 // Subscribes and publishes from the browser, as an MQTT client.
 
+import { get } from '../../api.js'
 import { el, field, fill, setText } from '../../dom.js'
 import { time } from '../../format.js'
 import { badge, badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, grid, stack } from '../../ui/card.js'
-import { checkbox, row } from '../../ui/form.js'
+import { checkbox, picker, row } from '../../ui/form.js'
 import { icon } from '../../ui/icons.js'
 import { table } from '../../ui/table.js'
 import { announce } from '../../ui/toast.js'
-import { userName } from '../../user.js'
-import { connect } from './client.js'
+import { may, userName } from '../../user.js'
+import { Refused, connect } from './client.js'
 
 /** @typedef {Awaited<ReturnType<typeof connect>>} Client */
 /** @typedef {{ number: number, at: number, topic: string, text: string, isRetained: boolean }} Arrived */
@@ -62,7 +63,7 @@ function subscribeCard(client) {
   const filters = new Set()
   const subscribed = el('p', { class: 'badges muted' }, 'No subscriptions yet')
   return card({ title: 'Subscribe' }, form('Subscribe', 'inbox', async () => {
-    const { value } = filter
+    const value = filter.value.trim()
     await client.subscribe(value)
     fill(subscribed, 'Subscribed to', ...[...filters.add(value)].map((one) => badge(one, 'info')))
     announce('Subscribed.')
@@ -74,7 +75,7 @@ function publishCard(client) {
   const [topic, payload, retain] = [input({ required: true }), input(), checkbox('Retain')]
   return card({ title: 'Publish' }, form('Publish', 'send', async () => {
     if (/[+#]/.test(topic.value)) throw new Error('A topic must not contain the wildcards + and #.')
-    await client.publish(topic.value, payload.value, retain.value())
+    await client.publish(topic.value.trim(), payload.value, retain.value())
     announce('Published.')
   }, row(field('Topic', topic, 'Published with QoS 1.'), field('Payload', payload)), retain.node))
 }
@@ -113,6 +114,18 @@ function messageLog(actions) {
   return { node: rows.node, add }
 }
 
+/**
+ * The broker tells the cause of a refusal only to its operators.
+ * @param {unknown} failure @param {string} clientId @returns {Promise<never>}
+ */
+async function explain(failure, clientId) {
+  if (!(failure instanceof Refused) || !may('monitoring')) throw failure
+  /** @type {Promise<Api.RefusedClient[]>} */
+  const recent = get('refused-clients')
+  const own = (await recent.catch(() => [])).find(({ client }) => client === clientId)
+  throw own ? new Error(`The connection was refused: ${own.reason}`) : failure
+}
+
 export function testClient() {
   const node = stack()
   /** @type {Client | null} */
@@ -122,17 +135,22 @@ export function testClient() {
   function showLogin() {
     const user = input({ value: userName(), autocomplete: 'username' })
     const password = el('input', { type: 'password', autocomplete: 'current-password' })
+    const vhost = picker('Virtual host', () => 'vhosts', { placeholder: 'Default',
+      hint: 'A device selects one with the user name VHOST:USER.' })
     fill(node, card({ title: 'Connect',
       description: 'Subscribe and publish from this browser, over WebSocket, with the permissions of any user.' },
-    form('Connect', 'connection', () => logIn(user.value, password.value),
-      row(field('User', user), field('Password', password)))))
+    form('Connect', 'connection', () => logIn(vhost.value(), user.value.trim(), password.value),
+      row(field('User', user), field('Password', password)), vhost.node)))
   }
 
-  /** @param {string} user @param {string} password */
-  async function logIn(user, password) {
+  /** @param {string} vhost @param {string} name @param {string} password */
+  async function logIn(vhost, name, password) {
+    const user = vhost ? `${vhost}:${name}` : name
+    const clientId = `isthmus-console-${crypto.getRandomValues(new Uint32Array(2)).join('')}`
     const log = messageLog([status(`Connected as ${user}`, 'ok'),
       button('Disconnect', () => client?.close(), { icon: 'close' })])
-    client = await connect(user, password, { onMessage: log.add, onClose })
+    client = await connect({ user, password, clientId }, { onMessage: log.add, onClose })
+      .catch((failure) => explain(failure, clientId))
     if (hasLeft) return client.close()
     fill(node, grid(subscribeCard(client), publishCard(client)), log.node)
     node.querySelector('input')?.focus()

@@ -36,13 +36,24 @@ export async function getFindings(about) {
   return findings
 }
 
-/** The overall state. Notes and muted findings do not count. @param {Api.Finding[]} findings */
-export function healthBadge(findings) {
+/** @typedef {import('../cluster/nodes.js').Node} Node */
+
+/**
+ * Findings and nodes come from two requests, between which a node may fail or return.
+ * @param {Api.Finding[]} findings @param {Node[]} nodes
+ */
+export const agreeingWith = (findings, nodes) => findings.filter(({ kind, about }) =>
+  !['node_away', 'replica_unreachable'].includes(kind) || !nodes.some(({ name, running }) => running && name === about.name))
+
+/** The overall state. Notes and muted findings do not count. @param {Api.Finding[]} findings @param {Node[]} nodes */
+export function healthBadge(findings, nodes) {
   const [urgent, warnings] = ['urgent', 'warning'].map((name) => findings.filter((one) => one.severity === name && !one.muted_until).length)
   if (urgent > 0) return status(counted(urgent, 'urgent problem'), 'danger')
   if (warnings > 0) return status(counted(warnings, 'warning'), 'warning')
   const muted = findings.filter((one) => one.muted_until).length
-  return muted > 0 ? status(counted(muted, 'muted finding'), 'neutral') : status('Healthy', 'ok')
+  if (muted > 0) return status(counted(muted, 'muted finding'), 'neutral')
+  const down = nodes.filter(({ running }) => !running).length
+  return down > 0 ? status(`${counted(down, 'node')} down`, 'warning') : status('Healthy', 'ok')
 }
 
 export function findingsCard() {

@@ -14,7 +14,7 @@ import { segments } from '../../ui/list.js'
 import { table } from '../../ui/table.js'
 import { may } from '../../user.js'
 import { nodeHealth } from '../cluster/nodes.js'
-import { findingsCard, getFindings, healthBadge } from './findings.js'
+import { agreeingWith, findingsCard, getFindings, healthBadge } from './findings.js'
 import { trafficByProtocol } from './traffic.js'
 import { welcome } from './welcome.js'
 
@@ -44,10 +44,11 @@ export function overview() {
 
   async function refreshHealth() {
     // The node answers this also without a leader, when everything else fails.
-    if ((await health()).status !== 'ready') patch(badge, status('Not serving clients', 'danger'))
+    const [own, all] = await Promise.all([health(), nodes.refresh()])
+    if (own.reason) patch(badge, status('Not serving clients', 'danger'))
     else {
-      const found = await getFindings()
-      patch(badge, healthBadge(found))
+      const found = agreeingWith(await getFindings(), all)
+      patch(badge, healthBadge(found, all))
       findings.update(found)
       // Problems must be visible without scrolling.
       const place = found.some(({ severity }) => severity !== 'note') ? top : belowNodes
@@ -73,7 +74,7 @@ export function overview() {
   return {
     title: 'Overview', badges: badge, actions: [ranges.node, linkButton('Flow map', link('flow'), { icon: 'flow' })],
     content: [top.node, firstSteps, traffic.node, nodes.node, belowNodes.node, details],
-    refresh: async () => { await Promise.all([refreshHealth(), nodes.refresh(), refreshTotals()]) },
+    refresh: async () => { await Promise.all([refreshHealth(), refreshTotals()]) },
   }
 }
 
