@@ -100,7 +100,7 @@ def test_what_cannot_be_filtered_is_not_dropped_either(near, name):
     near.publish(name, [json.dumps({"TopicArn": "t", "Message": BODY}).encode()])
     keys = {"src_queue": name, "dest_queue": f"{name}-out", "unroutable": "drop"} | RULES
     tested = near.api("POST", f"bridges/%2F/{name}/test", {"value": spelt(keys)})
-    assert "compressed" in tested["message"]["not_sent"]
+    assert "compressed" in tested["message"]["not_sent"] and not tested["ok"]
     near.bridge(name, **keys)
     reasons = [letter.headers["x-isthmus-error"] for letter in near.take(dead(name), 4)]
     for reason, part in zip(reasons, ["compressed", "not a JSON", "S3", "envelope"], strict=True):

@@ -157,8 +157,8 @@ def test_blocked_shards_leave_the_others_their_share(near, name, is_local):
         keys = {"dest_event_format": "kinesis", "dest_retry_delay": 1, "src_prefetch_count": 100}
         near.bridge(name, **source, **to(function, **keys))
         near.wait(name, forwarded=sum(counts[shard] for shard in healthy))
-        status = until(lambda: near.status(name), lambda it: it.get("function_failure", {}).get("blocked_count") == 18)
-        assert status["state"] == "running"
+        until(lambda: near.status(name), lambda it: it.get("function_failure", {}).get("blocked_count") == 18)
+        assert "bad record" in near.wait(name, "retrying")["reason"]
         is_fixed.set()
         near.wait(name, forwarded=2_000, rejected=0, in_flight=0)
         until(lambda: "function_failure" not in near.status(name))

@@ -92,6 +92,15 @@ def test_messages_wait_while_every_request_fails(near, name, status):
     assert [body for body in bodies(partner.accepted()) if int(body) % 2] == [b"1", b"3", b"5"]
 
 
+def test_an_api_that_fails_every_request_is_not_shown_as_running(near, name):
+    near.fill(name, numbers(6))
+    with Partner(lambda _: 500) as partner:
+        near.bridge(name, src_queue=name, **to(partner))
+        assert "HTTP 500" in near.wait(name, "retrying")["reason"]
+        partner.handle = lambda _: 200
+        near.wait(name, "idle", forwarded=6, rejected=0)
+
+
 def test_404_for_all_after_a_success_dead_letters_nothing(near, name):
     near.fill(name, numbers(3))
     with Partner(lambda request: 200 if request.body == b"0" else 404) as partner:
@@ -189,10 +198,10 @@ def test_a_token_is_shared_and_renewed_and_messages_wait_for_the_login(near, nam
 
 def test_secrets_are_sent_but_never_shown(near, name):
     near.fill(name, numbers(1))
-    secrets = ["url-password", "query-key", "header-key"]
+    secrets = ["url-password", "query-key", "header-key", "T0A1B2C3D"]
     basic = b64encode(b"shop:url-password").decode()
     with Partner(lambda it: (400, {}, f"{it.path} {it.headers.values()}".encode())) as partner:
-        url = partner.url.replace("//", "//shop:url-password@") + "/?api_key=query-key"
+        url = partner.url.replace("//", "//shop:url-password@") + "/in/T0A1B2C3D?appid=query-key"
         keys = to(partner, dest_uri=url, dest_headers={"X-Key": "header-key"}, src_queue=name)
         tested = near.api("POST", f"bridges/%2F/{name}/test", {"value": spelt(keys)})
         assert tested["ok"] and tested["message"]["method"] == "POST" and not partner.requests
@@ -200,7 +209,7 @@ def test_secrets_are_sent_but_never_shown(near, name):
         [dead] = near.take(f"bridge.{name}.dead-letters", 1)
         near.wait(name, rejected=1)
     [request] = partner.requests
-    assert (request.path, request.headers["X-Key"]) == ("/?api_key=query-key", "header-key")
+    assert (request.path, request.headers["X-Key"]) == ("/in/T0A1B2C3D?appid=query-key", "header-key")
     assert request.headers["Authorization"] == f"Basic {basic}"
     paths = ["bridges", "shovels", "parameters", "definitions", "activity", "findings"]
     shown = str([tested, dead.headers, near.log(), *(near.api("GET", path) for path in paths)])

@@ -97,7 +97,7 @@ pub struct BridgeStatus {
     /// Why it is not running.
     pub reason: Option<String>,
     pub last_error: Option<BridgeError>,
-    /// Only while a Lambda function keeps failing.
+    /// Only while a Lambda function or an HTTP API keeps failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function_failure: Option<FunctionFailure>,
     /// When this node started it, in Unix milliseconds.
@@ -323,6 +323,7 @@ pub struct TestBridge {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BridgeTestResult {
+    /// Whether both ends have passed, and the first message would not be dead-lettered.
     pub ok: bool,
     pub source: BridgeEndTest,
     pub destination: BridgeEndTest,

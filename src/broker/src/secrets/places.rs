@@ -32,9 +32,17 @@ const CLIENT_SECRET: &str = "dest-oauth-client-secret";
 const PUBLIC_HEADERS: [&str; 6] =
     ["accept", "accept-language", "content-encoding", "content-type", "prefer", "user-agent"];
 
-/// A parameter in the query of an HTTP URL is a secret if its name has one of these.
-const SECRET_PARAMETERS: [&str; 8] =
-    ["auth", "code", "credential", "key", "pass", "secret", "sig", "token"];
+/// The URLs of an HTTP destination.
+const API_URIS: [&str; 2] = ["dest-uri", "dest-oauth-token-uri"];
+
+/// What a URI addresses, which decides where it can have secrets beside its login.
+#[derive(Clone, Copy, PartialEq)]
+enum Target {
+    /// Its query has options, of which only the password of a TLS key is secret.
+    Broker,
+    /// It can expect its key in a parameter of any name, or in the path, as webhooks do.
+    Api,
+}
 
 /// A password or a key in a definition.
 pub(super) struct Secret<'v> {
@@ -83,46 +91,71 @@ fn login(uri: &str) -> (usize, Option<Range<usize>>) {
     }
 }
 
-/// The password of a URI, and those in its query: of a TLS key, as RabbitMQ has it, or of an API.
-fn passwords(uri: &str) -> Vec<Range<usize>> {
+/// Whether a segment of a path has only words and short numbers, such as `sendMessage` or `v2.1`.
+fn is_ordinary_segment(segment: &str) -> bool {
+    let is_word = |word: &str| {
+        let letters = word.strip_suffix(|it: char| it.is_ascii_digit()).unwrap_or(word);
+        word.len() <= 4
+            || letters.len() <= 15
+                && letters.bytes().all(|it| it.is_ascii_alphabetic())
+                && letters.bytes().filter(u8::is_ascii_uppercase).count() <= 2
+    };
+    segment != MASK && fixed_text(segment).split(['-', '_', '.', ':']).all(is_word)
+}
+
+/// The secrets of a URI, each with a name for its place.
+fn passwords(uri: &str, target: Target) -> Vec<(String, Range<usize>)> {
     let (host, password) = login(uri);
-    let mut all = Vec::from_iter(password);
-    let mut at = uri[host..].find('?').map_or(uri.len(), |it| host + it + 1);
-    for option in uri[at..].split('&') {
-        let (name, text) = option.split_once('=').unwrap_or_default();
-        let is_key = || {
-            let name = name.to_ascii_lowercase();
-            SECRET_PARAMETERS.iter().any(|it| name.contains(it)) && !fixed_text(text).is_empty()
-        };
-        if name == "password" || uri.starts_with("http") && is_key() {
-            all.push(at + option.len() - text.len()..at + option.len());
+    let mut all = Vec::from_iter(password.map(|range| ("login".to_owned(), range)));
+    let (address, query) = uri[host..].split_once('?').unwrap_or((&uri[host..], ""));
+    let mut at = host;
+    for (number, segment) in address.split('/').enumerate() {
+        if target == Target::Api && number > 0 && !is_ordinary_segment(segment) {
+            all.push((format!("segment {number}"), at..at + segment.len()));
         }
-        at += option.len() + 1;
+        at += segment.len() + 1;
     }
-    all.retain(|range| is_secret(&uri[range.clone()]));
+    for (number, option) in query.split('&').enumerate() {
+        let (name, text) = option.split_once('=').unwrap_or(("", option));
+        let is_hidden = match target {
+            Target::Broker => name == "password",
+            Target::Api => !fixed_text(text).is_empty(),
+        };
+        at += option.len();
+        if is_hidden {
+            all.push((format!("parameter {number} {name}"), at - text.len()..at));
+        }
+        at += 1;
+    }
+    all.retain(|(_, range)| is_secret(&uri[range.clone()]));
     all
 }
 
-fn with_passwords(uri: &str, mut replace: impl FnMut(usize, &str) -> String) -> String {
+fn with_passwords(
+    uri: &str,
+    target: Target,
+    mut replace: impl FnMut(&str, &str) -> String,
+) -> String {
     let (mut result, mut end) = (String::new(), 0);
-    for (number, range) in passwords(uri).into_iter().enumerate() {
+    for (place, range) in passwords(uri, target) {
         result.push_str(&uri[end..range.start]);
         end = range.end;
-        result.push_str(&replace(number, &uri[range]));
+        result.push_str(&replace(&place, &uri[range]));
     }
     result + &uri[end..]
 }
 
-/// A URI as it may be shown.
-pub fn masked_uri(uri: &str) -> String {
-    with_passwords(uri, |_, _| MASK.to_owned())
+/// The URL of an HTTP destination as it may be shown.
+pub fn masked_api_url(url: &str) -> String {
+    with_passwords(url, Target::Api, |_, _| MASK.to_owned())
 }
 
-/// A URI without its passwords and its path. The query stays, because it has the TLS options.
-fn server_of(uri: &str) -> String {
-    let uri = masked_uri(uri);
+/// A URI without its passwords and its path. A broker's query stays, because it has the TLS options.
+fn server_of(uri: &str, target: Target) -> String {
+    let uri = with_passwords(uri, target, |_, _| MASK.to_owned());
     let (login, rest) = uri.split_at(login(&uri).0);
     let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let query = if target == Target::Broker { query } else { "" };
     format!("{login}{}?{query}", address.split('/').next().unwrap_or_default())
 }
 
@@ -138,7 +171,7 @@ fn aws_recipients(keys: &Table, field: &str, name: &str) -> Vec<String> {
             Some(arn) if arn.starts_with("arn:") => {
                 Vec::from_iter(arn.split(':').take(4)).join(":")
             }
-            Some(url) => server_of(url),
+            Some(url) => server_of(url, Target::Broker),
             None => format!("{:?}", own("uri")),
         };
         let address = AWS_ADDRESS.map(|key| own(key).or_else(|| get(key)));
@@ -152,7 +185,7 @@ fn aws_recipients(keys: &Table, field: &str, name: &str) -> Vec<String> {
 /// issues tokens that the API gets, so both count.
 fn http_recipients(keys: &Table, name: &str) -> Vec<String> {
     let text = |key| keys.get(key).and_then(Value::as_str);
-    let servers = ["dest-uri", "dest-oauth-token-uri"].map(|key| text(key).map(server_of));
+    let servers = API_URIS.map(|key| text(key).map(|url| server_of(url, Target::Api)));
     let others = ["dest-oauth-client-id", "dest-ca-file"].map(text);
     vec![format!("{} {servers:?} {others:?}", name.to_ascii_lowercase())]
 }
@@ -185,10 +218,15 @@ fn replaced_in(value: &Value, field: &str, keys: &Table, replace: Replace<'_>) -
         Value::List(items) => {
             Value::List(items.iter().map(|it| replaced_in(it, field, keys, replace)).collect())
         }
-        Value::String(uri) if has_uri => Value::String(with_passwords(uri, |number, text| {
-            let recipients = vec![format!("{number} {}", server_of(uri))];
-            replace(Secret { field, text, recipients })
-        })),
+        Value::String(uri) if has_uri => {
+            let is_api = API_URIS.contains(&field)
+                && keys.get("dest-protocol").and_then(Value::as_str) == Some("http");
+            let target = if is_api { Target::Api } else { Target::Broker };
+            Value::String(with_passwords(uri, target, |place, text| {
+                let recipients = vec![format!("{place} {}", server_of(uri, target))];
+                replace(Secret { field, text, recipients })
+            }))
+        }
         Value::String(text) if is_secret(text) => {
             let Some(name) = AWS_SECRETS.iter().find(|name| field.ends_with(**name)) else {
                 return value.clone();
@@ -280,14 +318,46 @@ mod tests {
             ("amqp://u:${secret.a}@host", "amqp://u:${secret.a}@host"),
             ("amqp://u:@host", "amqp://u:@host"),
             ("amqp://u@host:5672/v", "amqp://u@host:5672/v"),
-            ("https://host/a?v=1&apiKey=k", "https://host/a?v=1&apiKey=********"),
-            ("https://host/a?key=${header.a}", "https://host/a?key=${header.a}"),
+            ("https://host/123456789012/q?keyfile=k", "https://host/123456789012/q?keyfile=k"),
             ("arn:aws:sns:eu-west-1:1:t", "arn:aws:sns:eu-west-1:1:t"),
         ] {
             let (plain, hidden) = (definition(&[("uri", uri)]), definition(&[("uri", expected)]));
             assert_eq!(masked(&plain), hidden);
             assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
         }
+    }
+
+    fn api_at(url: &str) -> Value {
+        definition(&[("dest-protocol", "http"), ("dest-uri", &format!("https://host{url}"))])
+    }
+
+    #[test]
+    fn the_url_of_an_api_shows_only_words_and_variables() {
+        for (url, expected) in [
+            ("/a?appid=k&v=1&k", "/a?appid=********&v=********&********"),
+            ("/a?key=${header.a}&b=${secret.b}&c=", ""),
+            ("/oauth2/v2.0/sendMessage/purchase-orders/${header.customer_number}.json/", ""),
+            ("/services/T0A1B2C3D/kQzPwXrTnBvM", "/services/********/********"),
+            ("/bot12345:AbC/send?to=me", "/********/send?to=********"),
+            ("/in/0b1e6f0a-55c1-4f0e-9d57-3a4c1d2e9f10", "/in/********"),
+            ("/in/abcdefghijklmnopqrstuvwx", "/in/********"),
+        ] {
+            let plain = api_at(url);
+            let hidden = api_at(if expected.is_empty() { url } else { expected });
+            assert_eq!(masked(&plain), hidden);
+            assert_eq!(texts(&hidden).len(), texts(&plain).len(), "{url}");
+            assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
+        }
+    }
+
+    #[test]
+    fn a_secret_in_the_url_of_an_api_stays_in_its_place() {
+        let old = api_at("/in/T0A1B2C3D?key=k");
+        let keep = |url| completed(&api_at(url), Some(&old));
+        assert_eq!(keep("/orders?key=********&v=2"), Ok(api_at("/orders?key=k&v=2")));
+        assert!(keep("/********").is_err());
+        assert!(keep("/in?echo=********").is_err());
+        assert!(keep(".other/in/********").is_err());
     }
 
     #[test]

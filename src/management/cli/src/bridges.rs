@@ -202,5 +202,9 @@ fn show_test(broker: &Broker, result: &Reply<BridgeTestResult>) -> Result<(), Ma
             say(&format!("first message: {}", cell(message)));
         }
     }
-    if result.ok { Ok(()) } else { Err(ManageError::Usage("the test failed".to_owned())) }
+    let problem = match result.source.ok && result.destination.ok {
+        true => "the test failed, because the first message would be dead-lettered",
+        false => "the test failed",
+    };
+    if result.ok { Ok(()) } else { Err(ManageError::Usage(problem.to_owned())) }
 }

@@ -43,6 +43,7 @@ mod pump;
 mod rabbitmq;
 mod recent;
 pub mod remote;
+mod sample;
 mod secrets;
 mod sharded;
 #[cfg(test)]

@@ -11,29 +11,23 @@ use isthmus_broker::secrets::{self, Writer};
 use isthmus_broker::{Client, Environment, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
-use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
 use crate::definition::{Definition, Input, Output};
 use crate::end::Failure;
 use crate::existence::{Unchecked, check_source, unchecked_at};
-use crate::message::text_of;
 use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
 use crate::remote::Trust;
+use crate::sample;
 use crate::stored::{COMPONENT, Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
-use crate::transform::{self, Fate};
-use crate::{aws, local};
 
 /// Bridges that a broker may have.
 pub(crate) const BRIDGES_MAX: usize = 1_000;
 
 /// The time that a test allows each end.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Bytes of a body that a test shows.
-const SAMPLE_BYTES_MAX: usize = 2_048;
 
 /// Something to do to a bridge.
 #[derive(Debug)]
@@ -405,8 +399,10 @@ impl Bridges {
                     Ok(unchecked_at(&cx.definition.output))
                 }),
             );
-            let message = sample(&cx, user).await;
-            Ok(BridgeTestResult { ok: source.ok && destination.ok, source, destination, message })
+            let message = sample::first(&cx, user).await.map(|it| sample::as_sent(&cx, it));
+            let ok = source.ok && destination.ok && !matches!(message, Some(Err(_)));
+            let message = message.map(|it| it.unwrap_or_else(|reason| sample::not_sent(&reason)));
+            Ok(BridgeTestResult { ok, source, destination, message })
         })
     }
 
@@ -429,47 +425,4 @@ async fn outcome(test: impl Future<Output = Result<Unchecked, Failure>>) -> Brid
         Err(_) => (None, Some("timed out".to_owned())),
     };
     BridgeEndTest { ok: error.is_none(), error, unchecked }
-}
-
-async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
-    let Input::Local(place, from) = &cx.definition.input else { return None };
-    let (broker, vhost) = (&cx.shared.broker, Arc::from(place.vhost.as_str()));
-    let access = user.enter(&vhost).await.ok()?;
-    let client = broker.client(vhost, access).await.ok()?;
-    let mut message = local::source::peek(&cx.shared, &client, from).await?;
-    let is_selected = cx.definition.selector.as_ref().is_none_or(|selector| {
-        isthmus_selector::matches(selector, &message.properties, message.redelivered)
-    });
-    if !is_selected || transform::apply(cx, &mut message) != Fate::Forward {
-        let reason = message.rejection.as_deref();
-        let reason = reason.unwrap_or("the filter or loop detection holds the first message back");
-        return Some(json!({ "not_sent": reason }));
-    }
-    let end = std::str::from_utf8(&message.body)
-        .map_or(SAMPLE_BYTES_MAX, |text| text.floor_char_boundary(SAMPLE_BYTES_MAX));
-    message.body.truncate(end);
-    if let Output::Aws(service, how) = &cx.definition.output {
-        let entry = aws::outbound::entry(&message, service, how, None);
-        return Some(
-            entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| entry.show()),
-        );
-    }
-    if let Output::Http(api) = &cx.definition.output {
-        return Some(crate::http::request::show(api, &cx.mark, &message));
-    }
-    if let Output::Kinesis(..) = &cx.definition.output {
-        return Some(aws::kinesis::destination::entry(&message));
-    }
-    if let Output::Lambda(service, how) = &cx.definition.output {
-        let origin = aws::lambda::event::Origin::of(cx, service);
-        let record = aws::lambda::event::record(cx, service, how, &origin, &message);
-        return Some(record.unwrap_or_else(|reason| json!({ "not_sent": reason })));
-    }
-    let headers = message.properties.headers.0.iter();
-    Some(json!({
-        "exchange": message.exchange,
-        "routing_key": message.routing_key,
-        "headers": headers.map(|(name, value)| (name.clone(), text_of(value).into())).collect::<Map<_, _>>(),
-        "body": String::from_utf8_lossy(&message.body),
-    }))
 }

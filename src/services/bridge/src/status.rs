@@ -101,8 +101,18 @@ fn local_source<'d>(
     Some((&place.vhost, from))
 }
 
+/// The latest error of a function or an API that fails every request.
+fn failing_requests(stats: &Stats) -> Option<&str> {
+    let failure = stats.function_failure.as_ref().filter(|_| stats.state == State::Running)?;
+    (failure.consecutive_invocations > 0).then_some(&failure.error)
+}
+
 fn state(stats: &Stats) -> State {
-    stats.failures.iter().flatten().next().map_or(stats.state, |failure| failure.state)
+    match stats.failures.iter().flatten().next() {
+        Some(failure) => failure.state,
+        None if failing_requests(stats).is_some() => State::Retrying,
+        None => stats.state,
+    }
 }
 
 impl Bridges {
@@ -165,6 +175,7 @@ impl Bridges {
         let failure = stats.failures.iter().flatten().next();
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
+            .or(failing_requests(stats))
             .or(stats.has_scheduled.then_some(SCHEDULED))
             .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
         let last_error = stats.last_error.as_ref().map(|last| BridgeError {

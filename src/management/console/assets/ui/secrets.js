@@ -19,7 +19,6 @@ const LOGIN = /^((?:[^:/]*:\/\/|(?![^:/]*:\/\/))[^:/[]*:)(?!\d+[/?])([^?]*|.*)@/
 /** A template without its variables and references. @param {string} template */
 const fixedText = (template) => template.replace(/\$\{[^}]*\}/g, '')
 
-const SECRET_PARAMETER = /([?&][^=&]*(?:auth|code|credential|key|pass|secret|sig|token)[^=&]*=)([^&]*)/gi
 const PUBLIC_HEADER = /^(accept|accept-language|content-encoding|content-type|prefer|user-agent)$/i
 
 /** @param {[string, unknown]} header */
@@ -30,12 +29,27 @@ function headerWithoutSecret([name, value]) {
 
 /** @param {string} uri */
 const uriWithoutSecrets = (uri) => uri
-  .replace(SECRET_PARAMETER, (whole, name, value) => uri.startsWith('http') && fixedText(value) ? name + MASK : whole)
   .replace(/([?&]password=)([^&]*)/g, (_, name, password) => name + hidden(password))
   .replace(LOGIN, (_, user, password) => `${user}${hidden(password)}@`)
 
-/** @param {string} key @param {unknown} value */
+/** A word or a short number, by the broker's rule. @param {string} word */
+const isOrdinary = (word) => word.length <= 4 || /^(?!(.*[A-Z]){3})[A-Za-z]{1,15}\d?$/.test(word)
+
+/** An API can expect its key in any parameter, or in the path. @param {string} url */
+function apiUrlWithoutSecrets(url) {
+  const [, server, path, query] = /^((?:[^/]*\/\/)?[^/?]*)([^?]*)(.*)$/s.exec(uriWithoutSecrets(url)) ?? []
+  return server
+    + path.replace(/[^/]+/g, (segment) => fixedText(segment).split(/[-_.:]/).every(isOrdinary) ? segment : MASK)
+    + query.replace(/([?&](?:[^=&]*=)?)([^&]*)/g, (whole, name, value) => fixedText(value) ? name + MASK : whole)
+}
+
+/** @param {[string, unknown]} entry */
+const apiKeyWithoutSecrets = ([key, value]) =>
+  [key, /^dest-(oauth-token-)?uri$/.test(key) && typeof value === 'string' ? apiUrlWithoutSecrets(value) : value]
+
+/** @param {string} key @param {any} value */
 function replacer(key, value) {
+  if (value?.['dest-protocol'] === 'http') return Object.fromEntries(Object.entries(value).map(apiKeyWithoutSecrets))
   if (/(uri|endpoint|^from|^management)$/.test(key)) {
     const each = (/** @type {unknown} */ uri) => typeof uri === 'string' ? uriWithoutSecrets(uri) : uri
     return Array.isArray(value) ? value.map(each) : each(value)

@@ -65,6 +65,8 @@ pub(crate) enum Part {
 pub(crate) struct Url {
     pub(crate) server: Uri,
     pub(crate) target: Vec<Part>,
+    /// The same with masks for the secrets that are written in it.
+    pub(crate) masked_target: Vec<Part>,
 }
 
 #[derive(Clone)]
@@ -150,7 +152,8 @@ impl Url {
         }
         let server = Uri::parse_remote(origin, HTTP)?;
         let slash = if target.starts_with('/') { "" } else { "/" };
-        let target = parts(&format!("{slash}{target}"))?;
+        let written = format!("{slash}{target}");
+        let target = parts(&written)?;
         let example = example(&target);
         let is_allowed = |c: char| c.is_ascii_graphic() && !"#@\\".contains(c);
         if !example.chars().all(is_allowed) || example.parse::<PathAndQuery>().is_err() {
@@ -161,7 +164,9 @@ impl Url {
         if has_dot_segment(example.split('?').next().unwrap_or_default()) {
             return Err("its path must not have the segments '.' and '..'".to_owned());
         }
-        Ok(Url { server, target })
+        let masked = secrets::masked_api_url(&(server.origin() + &written));
+        let masked_target = parts(masked.strip_prefix(&server.origin()).unwrap_or("/"))?;
+        Ok(Url { server, target, masked_target })
     }
 
     fn read(keys: &Keys<'_>, key: &str) -> Result<Option<Url>, String> {
@@ -177,9 +182,9 @@ impl Url {
         }
     }
 
-    /// Without the login and the query.
+    /// Without the login, the query and the secrets in the path.
     pub(crate) fn shown(&self) -> String {
-        let written = self.target.iter().map(|part| match part {
+        let written = self.masked_target.iter().map(|part| match part {
             Part::Text(text) => text.clone(),
             Part::Secret(name) => format!("${{secret.{name}}}"),
             Part::Variable(name, _) => format!("${{{name}}}"),
@@ -340,7 +345,7 @@ impl Api {
                 Input::Local(..) if is_ordered => 10_000,
                 _ => (2 * processing.concurrency as u16).max(1_000),
             },
-            written_secrets: keys.secrets(&[URI, TOKEN_URI, HEADERS]),
+            written_secrets: keys.secrets(&["dest-protocol", URI, TOKEN_URI, HEADERS]),
         };
         let has_header = api.headers.iter().any(|header| header.name == AUTHORIZATION);
         let logins = [has_header, api.url.server.user.is_some(), api.oauth.is_some()];

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use hyper::Request;
 use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
-use isthmus_broker::secrets::{self, MASK};
+use isthmus_broker::secrets::MASK;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value as Json, json};
@@ -114,12 +114,11 @@ pub(crate) fn build(
     Ok(request)
 }
 
-/// The request as a test shows it, without secrets.
-pub(crate) fn show(api: &Api, mark: &str, message: &Message) -> Json {
-    let request = match build(api, &Secrets::new(), mark, message) {
-        Ok(request) => request,
-        Err(reason) => return json!({ "not_sent": reason }),
-    };
+/// The request as a test shows it, without secrets, or why the message can have none.
+pub(crate) fn show(api: &Api, mark: &str, message: &Message) -> Result<Json, String> {
+    let no_secrets = Secrets::new();
+    let request = build(api, &no_secrets, mark, message)?;
+    let target = render(&api.url.masked_target, &no_secrets, message, [escaped; 2])?;
     let is_secret = |name| api.headers.iter().any(|it| it.is_secret && it.name == name);
     // The body of a sample is shortened.
     let headers = request.headers().iter().filter(|(name, _)| *name != CONTENT_LENGTH);
@@ -127,10 +126,10 @@ pub(crate) fn show(api: &Api, mark: &str, message: &Message) -> Json {
         let text = if is_secret(name) { MASK } else { value.to_str().unwrap_or_default() };
         (name.to_string(), Json::from(text))
     });
-    json!({
+    Ok(json!({
         "method": api.method.as_str(),
-        "url": secrets::masked_uri(&request.uri().to_string()),
+        "url": api.url.server.origin() + &target,
         "headers": headers.collect::<Map<_, _>>(),
         "body": String::from_utf8_lossy(&message.body),
-    })
+    }))
 }

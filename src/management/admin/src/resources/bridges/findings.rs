@@ -79,13 +79,16 @@ impl Track {
         let growth = self.growth.of_backlog(backlog, now);
         let is_throttled = bridge.state == BridgeState::Throttled
             && bridge.last_progress_seconds >= THROTTLED_AFTER_S;
+        let function = bridge.function_failure.as_ref();
+        // A failing function has a finding of its own, with other advice.
+        let is_failing = bridge.state.is_failing()
+            && function.is_none_or(|it| bridge.reason.as_ref() != Some(&it.error));
         self.failing_since =
-            (bridge.state.is_failing() || is_throttled).then(|| self.failing_since.unwrap_or(now));
+            (is_failing || is_throttled).then(|| self.failing_since.unwrap_or(now));
         if let Some(since) = self.failing_since {
             let is_long = now.duration_since(since) >= URGENT_AFTER;
             return Some(failure(bridge, about).graded(Severity::Urgent, is_long));
         }
-        let function = bridge.function_failure.as_ref();
         let is_halted =
             |it: &&FunctionFailure| it.consecutive_invocations > 0 || it.blocked_count > 0;
         self.halted_since = function.filter(is_halted).map(|_| self.halted_since.unwrap_or(now));

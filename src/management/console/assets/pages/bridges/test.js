@@ -12,11 +12,13 @@ export function connectionTest() {
   async function run(request) {
     fill(node, el('p', { class: 'muted' }, 'Connecting to both ends…'))
     try {
-      const { source, destination, message } = await request()
+      const { ok, source, destination, message } = await request()
       const ends = Object.entries({ Source: source, Destination: destination }).map(
         ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected',
           end.unchecked ? `. Not checked: ${end.unchecked}.` : ''))
-      fill(node, ...ends, Boolean(message) && el('h3', {}, 'First message, as it would be sent'),
+      const isRejected = !ok && source.ok && destination.ok
+      fill(node, ...ends, isRejected && notice('danger', 'The first message would be dead-lettered.'),
+        Boolean(message) && el('h3', {}, 'First message, as it would be sent'),
         Boolean(message) && codeBlock(stringifyJson(message, null, 2), 'first message'))
     } catch (error) {
       fill(node, notice('danger', error instanceof Error ? error.message : String(error)))
