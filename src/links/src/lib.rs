@@ -4,6 +4,7 @@
 //! migration plans remove them.
 
 mod uri;
+pub mod variables;
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
 //! Bridges with `${…}` in a key that release 0.5 takes literally.
 
+use isthmus_links::variables::{has_literal_variable, has_variable, uri_parts_with_variables};
 use isthmus_model::{SettingKey, Table, Value};
 
 use super::keys::Keys;
@@ -20,34 +21,10 @@ const UNCHANGED: [&str; 8] = [
     "src-selector",
 ];
 
-fn has_variable(value: &Value) -> bool {
-    match value {
-        Value::List(items) => items.iter().any(has_variable),
-        Value::Map(table) => {
-            table.0.iter().any(|(name, value)| name.contains("${") || has_variable(value))
-        }
-        value => value.as_str().is_some_and(|text| text.contains("${")),
-    }
-}
-
-/// Whether it is outside the password.
-fn is_in_uri(value: &Value) -> bool {
-    if let Value::List(uris) = value {
-        return uris.iter().any(is_in_uri);
-    }
-    let Some((_, rest)) = value.as_str().and_then(|uri| uri.split_once("://")) else {
-        return false;
-    };
-    let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    place.contains("${") || login.split(':').next().is_some_and(|user| user.contains("${"))
-}
-
 fn was_literal(key: &str, value: &Value) -> bool {
     match (key, value) {
-        ("src-uri" | "dest-uri", _) => is_in_uri(value),
-        ("set-headers", Value::Map(headers)) => headers.0.iter().any(|(name, value)| {
-            name.contains("${") || value.as_str().is_none() && has_variable(value)
-        }),
+        ("src-uri" | "dest-uri", _) => !uri_parts_with_variables(value).is_empty(),
+        ("set-headers", Value::Map(headers)) => has_literal_variable(headers),
         _ if key.ends_with("secret-access-key") || key.ends_with("session-token") => false,
         _ => !UNCHANGED.contains(&key) && has_variable(value),
     }

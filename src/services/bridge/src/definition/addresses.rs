@@ -1,5 +1,8 @@
 //! Which keys may have templates, and destinations at which each message names its recipient.
 
+use isthmus_links::variables::{
+    VARIABLE, has_literal_variable, has_variable, uri_parts_with_variables,
+};
 use isthmus_model::advisory::TOPIC_EXCHANGE;
 use isthmus_model::{Table, Value};
 
@@ -7,9 +10,6 @@ use super::keys::Keys;
 use super::{Changes, Definition, Input, Output, Template, Unroutable, migration};
 
 const QUEUE: &str = "dest-queue";
-
-/// Begins a variable.
-const VARIABLE: &str = "${";
 
 /// Keys whose value is the same for all messages. A variable there would be taken literally.
 const FIXED: [&str; 26] = [
@@ -44,26 +44,9 @@ const FIXED: [&str; 26] = [
 /// The ends of the AWS keys that may name a secret. The other AWS keys are fixed.
 const AWS_SECRETS: [&str; 2] = ["secret-access-key", "session-token"];
 
-fn has_variable(value: &Value) -> bool {
-    match value {
-        Value::List(items) => items.iter().any(has_variable),
-        Value::Map(table) => {
-            table.0.iter().any(|(name, value)| name.contains(VARIABLE) || has_variable(value))
-        }
-        value => value.as_str().is_some_and(|text| text.contains(VARIABLE)),
-    }
-}
-
-/// A password may have any characters, and the URI's parser checks where secrets are.
+/// The URI's parser checks where secrets are.
 fn has_variable_in_uri(value: &Value) -> bool {
-    if let Value::List(uris) = value {
-        return uris.iter().any(has_variable_in_uri);
-    }
-    let uri = value.as_str().unwrap_or_default();
-    let rest = uri.split_once("://").map_or(uri, |(_, rest)| rest);
-    let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let user = login.split_once(':').map_or(login, |(user, _)| user);
-    [user, place].iter().any(|part| part.contains(VARIABLE) && !part.contains("${secret."))
+    uri_parts_with_variables(value).iter().any(|part| !part.contains("${secret."))
 }
 
 /// A move takes its names from another broker, where they may contain anything.
@@ -78,9 +61,7 @@ pub(super) fn refuse_variables(table: &Table, keys: &Keys<'_>) -> Result<(), Str
         ("dest-uri", _) if is_http => false,
         ("src-uri" | "dest-uri", _) => has_variable_in_uri(value),
         ("remove-headers", _) => has_variable(value),
-        ("set-headers", Value::Map(headers)) => headers.0.iter().any(|(name, value)| {
-            name.contains(VARIABLE) || value.as_str().is_none() && has_variable(value)
-        }),
+        ("set-headers", Value::Map(headers)) => has_literal_variable(headers),
         (key, _) if key.contains("aws-") => {
             !AWS_SECRETS.iter().any(|end| key.ends_with(end)) && has_variable(value)
         }
