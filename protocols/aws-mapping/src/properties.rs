@@ -19,7 +19,7 @@ use isthmus_model::{Properties, Value};
 
 use crate::attribute::{ATTRIBUTES_MAX, Attribute, is_name};
 use crate::json;
-use crate::text::escape_noncharacters;
+use crate::text::{escape_noncharacters, is_legal};
 
 /// Says that the body is base64 of what others get.
 pub const ENCODING: &str = "Isthmus.Encoding";
@@ -41,6 +41,27 @@ const PRIORITY: &str = "Isthmus.Priority";
 const EXPIRATION: &str = "Isthmus.Expiration";
 const TIMESTAMP: &str = "Isthmus.Timestamp";
 
+/// Precedes the base64 of an ID with characters that SQS refuses. A service copies the ID into its
+/// reply, perhaps without its type, so the value itself must say how it is encoded.
+const ENCODED_ID: &str = "isthmus:base64:";
+
+fn id_attribute<'p>(name: &'static str, id: &'p Value) -> Option<Attribute<'p>> {
+    match id {
+        Value::String(text) if !is_legal(text) || text.starts_with(ENCODED_ID) => {
+            Some(Attribute::of_text(name, "String", ENCODED_ID.to_owned() + &STANDARD.encode(text)))
+        }
+        id => attribute_of(name, id),
+    }
+}
+
+fn id_of(attribute: &Attribute<'_>) -> Value {
+    let decoded = || {
+        let bytes = STANDARD.decode(attribute.text()?.strip_prefix(ENCODED_ID)?).ok()?;
+        String::from_utf8(bytes).ok()
+    };
+    decoded().map_or_else(|| value_of(attribute), Value::String)
+}
+
 /// Puts an attribute where it belongs.
 pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
     let text = || attribute.text().map(str::to_owned);
@@ -48,8 +69,8 @@ pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
         ENCODING => {}
         BYTES_BODY => neutral.body_is_text = Some(false),
         MORE => unpack(attribute).iter().for_each(|packed| take(neutral, packed)),
-        CORRELATION_ID => neutral.correlation_id = Some(value_of(attribute)),
-        MESSAGE_ID => neutral.message_id = Some(value_of(attribute)),
+        CORRELATION_ID => neutral.correlation_id = Some(id_of(attribute)),
+        MESSAGE_ID => neutral.message_id = Some(id_of(attribute)),
         REPLY_TO => neutral.reply_to = text(),
         SUBJECT => neutral.subject = text(),
         CONTENT_TYPE => neutral.content_type = text(),
@@ -186,7 +207,7 @@ pub(crate) fn property_attributes<'p>(neutral: &'p Properties) -> [Option<Attrib
     let number = |name: &'static str, value: Option<String>| {
         value.map(|value| Attribute::of_text(name, "Number", value))
     };
-    let id = |name: &'static str, value: &'p Option<Value>| attribute_of(name, value.as_ref()?);
+    let id = |name: &'static str, value: &'p Option<Value>| id_attribute(name, value.as_ref()?);
     [
         id(CORRELATION_ID, &neutral.correlation_id),
         text(REPLY_TO, &neutral.reply_to),
@@ -253,6 +274,18 @@ mod tests {
     use isthmus_model::Table;
 
     use super::*;
+
+    #[test]
+    fn every_correlation_id_has_an_attribute_that_a_service_can_copy() {
+        for id in ["a", "a\u{1}b", "\u{ffff}", "isthmus:base64:YQ=="] {
+            let correlation_id = Some(Value::String(id.to_owned()));
+            let request = Properties { correlation_id, ..Properties::default() };
+            let (shown, mut reply) = (attributes(&request, false), Properties::default());
+            assert_eq!((&*shown[0].name, &*shown[0].kind), (CORRELATION_ID, "String"));
+            take(&mut reply, &shown[0]);
+            assert_eq!(reply.correlation_id, request.correlation_id);
+        }
+    }
 
     #[test]
     fn few_allowed_attributes_are_shown_as_they_are() {
