@@ -162,6 +162,14 @@ impl Rule {
 /// The names along a path, at least one. Arrays are entered with or without `[*]`.
 fn names(path: &str) -> Result<Vec<String>, String> {
     let FieldPath(steps) = FieldPath::parse(path)?;
+    // Templates begin so. Taken as a name, it would match nothing, and so remove nothing.
+    if let Some(rest) = path.strip_prefix("body").filter(|rest| rest.starts_with(['.', '['])) {
+        return Err(format!(
+            "'{path}' must begin within the body; write {}, or $.{path} if the body has a field \
+             named body",
+            rest.trim_start_matches('.')
+        ));
+    }
     if steps.iter().any(|step| matches!(step, Step::Index(_))) {
         return Err(format!("'{path}' names one element of an array; write [*] for all of them"));
     }

@@ -105,6 +105,7 @@ fn malformed_and_contradictory_keys_are_refused() {
         (json!({ "remove-fields": "/a/b" }), "is not a path"),
         (json!({ "remove-fields": ["card*"] }), "is not a path"),
         (json!({ "remove-fields": "${body.email}" }), "is not a path"),
+        (json!({ "remove-fields": "body.to.email" }), "write to.email, or $.body.to.email"),
         (json!({ "remove-fields": "items.0.note" }), "is not a path"),
         (json!({ "remove-fields": "customer->email" }), "is not a path"),
         (json!({ "remove-fields": [""] }), "is not a path"),
