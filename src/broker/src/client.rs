@@ -46,6 +46,7 @@
 //! [`Broker::connect`]: crate::Broker::connect
 
 mod consumer;
+mod definitions;
 mod inbox;
 mod leased;
 mod message;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, BindingDef, BranchKey, Calendar, ExchangeDef, IdSalt, QueueDef, QueueId,
-    Sequence, SettingKey, Table, Time,
+    Annotations, Batch, BindingDef, BranchKey, Calendar, Creator, ExchangeDef, IdSalt, QueueDef,
+    QueueId, Sequence, SettingKey, Table, Time, TopologyObject,
 };
 
 use crate::answers::Answer;
@@ -100,6 +100,16 @@ pub enum Fact {
     DeleteQueue {
         /// Which.
         id: QueueId,
+    },
+    /// Who has created an exchange, a queue or a binding. Without this fact it is a client, or
+    /// unknown if the declaration was logged before format 7.
+    Creator {
+        /// Its virtual host.
+        vhost: Arc<str>,
+        /// The object.
+        object: Box<TopologyObject>,
+        /// Its creator.
+        creator: Creator,
     },
     /// A binding between durable ends was made.
     Bind {

@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Annotations, Batch, Calendar, Destination, IdSalt, QueueDef, QueueId, Sequence, Table, Time,
+    Annotations, Batch, Calendar, Creator, Destination, IdSalt, QueueDef, QueueId, Sequence, Table,
+    Time, TopologyObject,
 };
 
 use crate::answers::Answers;
@@ -37,7 +38,7 @@ use crate::leases::Leases;
 use crate::paging::Moved;
 use crate::retained::Retained;
 use crate::stream::StreamLedger;
-use crate::topology::{QueueEntry, Removed, Topology, TopologyError};
+use crate::topology::{Declared, QueueEntry, Removed, Topology, TopologyError};
 use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, RunMap};
 
 pub use self::catch_up::Omitted;
@@ -300,6 +301,9 @@ impl Ledger {
             | Fact::Bind { .. }
             | Fact::Unbind { .. }
             | Fact::DeleteVhost(_) => self.apply_topology(fact),
+            Fact::Creator { vhost, object, creator } => {
+                self.topology.set_creator(vhost, object, *creator);
+            }
             Fact::Deleting { vhost, exchange } => {
                 self.deleting.insert((Arc::clone(vhost), exchange.clone()));
             }
@@ -487,7 +491,9 @@ impl Ledger {
                 self.topology.declare_vhost(name);
             }
             Fact::DeclareExchange { vhost, def } => {
-                self.topology.declare_system_exchange(vhost, def.clone())?;
+                if self.topology.declare_system_exchange(vhost, def.clone())? == Declared::New {
+                    self.note_declared(vhost, || TopologyObject::Exchange(Arc::clone(&def.name)));
+                }
                 self.topology.mark_stored(vhost, &def.name);
             }
             Fact::DeleteVhost(name) => {
@@ -529,6 +535,7 @@ impl Ledger {
                 self.next_queue = self.next_queue.max(QueueId(id.0 + 1));
                 self.topology.declare_system_queue(vhost, Arc::clone(def), *id)?;
                 self.topology.mark_queue_stored(vhost, &def.name);
+                self.note_declared(vhost, || TopologyObject::Queue(Arc::clone(&def.name)));
                 let queue = QueueLedger {
                     vhost: Arc::clone(vhost),
                     def: Arc::clone(def),
@@ -564,6 +571,7 @@ impl Ledger {
             }
             Fact::Bind { vhost, def } => {
                 self.topology.bind(vhost, def)?;
+                self.note_declared(vhost, || TopologyObject::Binding(def.clone()));
             }
             Fact::Unbind { vhost, def } => {
                 let removed = Removed { bindings: vec![def.clone()], ..Removed::default() };
@@ -572,6 +580,13 @@ impl Ledger {
             _ => unreachable!("not a fact of topology: {fact:?}"),
         }
         Ok(())
+    }
+
+    /// Earlier formats do not say who has created an object.
+    fn note_declared(&mut self, vhost: &str, object: impl FnOnce() -> TopologyObject) {
+        if self.format() < FORMAT_NEWEST {
+            self.topology.set_creator(vhost, &object(), Creator::Unknown);
+        }
     }
 
     fn enqueue(

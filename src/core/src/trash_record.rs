@@ -1,9 +1,12 @@
 //! The record that is stored with an item of the trash (ADR 59).
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_model::binding::MARK;
-use isthmus_model::{Destination, Lifetime, Note, QueueDef, QueueId, Table, Time, Value};
+use isthmus_model::{
+    Creator, Destination, Lifetime, Note, QueueDef, QueueId, Table, Time, TopologyObject, Value,
+};
 
 use crate::topology::Topology;
 use crate::{Definition, Fact, LogEntry, codec};
@@ -31,6 +34,8 @@ pub const ROOM: &str = "room";
 const DEFINITIONS: &str = "definitions";
 /// The same for the queue of an item that can be restored in one step.
 const DECLARATION: &str = "declaration";
+/// The creators of its definitions other than clients, encoded as facts. Release 0.5 omits it.
+const CREATORS: &str = "creators";
 /// The persistent sessions of a group.
 const SESSIONS: &str = "sessions";
 /// Who purged or deleted the queue.
@@ -127,6 +132,55 @@ pub fn add_definition(
         (BINDING_COUNT, Value::Uint(bindings.len() as u64)),
     ];
     record.0.extend(fields.map(|(name, value)| (name.to_owned(), value)));
+    let bindings = bindings.into_iter().take(BINDINGS_MAX).cloned().map(TopologyObject::Binding);
+    let objects = bindings.chain([TopologyObject::Queue(Arc::clone(&def.name))]);
+    add_creators(record, topology, vhost, objects);
+}
+
+/// Adds the creators of objects that are about to be deleted.
+pub fn add_creators(
+    record: &mut Table,
+    topology: &Topology,
+    vhost: &str,
+    objects: impl Iterator<Item = TopologyObject>,
+) {
+    let facts = objects.filter_map(|object| {
+        let creator = topology.creator(vhost, &object).filter(|it| *it != Creator::Client)?;
+        Some(Fact::Creator { vhost: Arc::default(), object: Box::new(object), creator })
+    });
+    let mut bytes = Vec::new();
+    codec::encode(&LogEntry { time: Time(0), facts: facts.collect() }, &mut bytes);
+    set(record, CREATORS, Value::Binary(bytes));
+}
+
+/// Who had created the definitions of an item. By default, that is unknown.
+#[derive(Debug, Default)]
+pub struct Creators(Option<HashMap<Vec<u8>, Creator>>);
+
+impl Creators {
+    /// The inverse of [`add_creators`].
+    pub fn read(record: &Table) -> Creators {
+        let Some(Value::Binary(bytes)) = record.get(CREATORS) else { return Creators(None) };
+        let listed = |fact| match fact {
+            Fact::Creator { object, creator, .. } => Some((Creators::key(&object), creator)),
+            _ => None,
+        };
+        let entry = codec::decode(&bytes.clone().into()).ok();
+        Creators(entry.map(|entry| entry.facts.into_iter().filter_map(listed).collect()))
+    }
+
+    /// The creator of an exchange, a queue or a binding.
+    pub fn of_object(&self, object: &TopologyObject) -> Creator {
+        let Some(listed) = &self.0 else { return Creator::Unknown };
+        listed.get(&Creators::key(object)).copied().unwrap_or_default()
+    }
+
+    /// The arguments of a binding cannot be hashed, but their encoding can.
+    fn key(object: &TopologyObject) -> Vec<u8> {
+        let mut key = Vec::new();
+        codec::put_object(&mut key, object);
+        key
+    }
 }
 
 fn encode(definitions: &[Definition]) -> Vec<u8> {

@@ -268,6 +268,14 @@ pub enum ManageOp {
         /// What the session wants to be stored with them.
         record: Table,
     },
+    /// Record a creator for the exchanges, queues and bindings that the session creates from now on.
+    /// It has no answer.
+    DeclareAs {
+        /// Whom.
+        creator: crate::Creator,
+        /// Also for those that it declares again, if their creator is unknown.
+        adopts: bool,
+    },
     /// Capture messages for the trash, or act on one of its items.
     Trash(crate::trash::TrashOp),
     /// Prepare [`parking_queue`](crate::internal::parking_queue) for messages that a service has given

@@ -12,6 +12,7 @@ pub mod block;
 mod calendar;
 mod client;
 mod command;
+mod creator;
 mod delivery;
 pub mod device;
 mod discard;
@@ -62,6 +63,7 @@ pub use client::{
     NotesOf, OpenSession, Will,
 };
 pub use command::{Command, Credentials, ManageOp, Publish, Secret, TransactOp, Transfer};
+pub use creator::{Creator, TopologyObject};
 pub use delivery::{Delivery, SHARED_BODY_DIVISOR};
 pub use discard::{Author, DiscardReason, Discards};
 pub use encoding::{Encoding, EncodingId, Encodings, may_name_filter_value, may_name_group};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::stream::{StreamCommand, StreamOp};
-use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange};
+use isthmus_model::{CommandError, Creator, Reply, SettingKey, Table, Token, TopologyChange};
 
 use crate::plan::{Change, Job, Stage};
 use crate::policy_refusal::PolicyRefusal;
@@ -28,12 +28,21 @@ const PROGRESS: Duration = Duration::from_secs(5);
 /// # Errors
 /// If the broker stops or no longer leads. Importing the definitions again completes the import.
 pub(crate) async fn apply(target: &Definitions, stages: Vec<Stage>) -> Result<Vec<LeftOut>, Error> {
+    apply_as(target, stages, None).await
+}
+
+/// The same. With `restored`, new objects get that creator instead of the operator.
+pub(crate) async fn apply_as(
+    target: &Definitions,
+    stages: Vec<Stage>,
+    restored: Option<Creator>,
+) -> Result<Vec<LeftOut>, Error> {
     let total = stages.iter().map(Vec::len).sum();
     let done = AtomicUsize::new(0);
     let applying = async {
         let mut left_out = Vec::new();
         for stage in stages {
-            left_out.extend(apply_stage(target, stage, &done).await?);
+            left_out.extend(apply_stage(target, stage, restored, &done).await?);
         }
         Ok(left_out)
     };
@@ -54,6 +63,7 @@ async fn report_progress(done: &AtomicUsize, total: usize) -> ! {
 async fn apply_stage(
     target: &Definitions,
     stage: Stage,
+    restored: Option<Creator>,
     done: &AtomicUsize,
 ) -> Result<Vec<LeftOut>, Error> {
     let mut jobs = stage.into_iter();
@@ -63,7 +73,7 @@ async fn apply_stage(
     });
     let applied = batches.map(|batch| async move {
         let len = batch.len();
-        let left_out = apply_batch(target, batch).await;
+        let left_out = apply_batch(target, batch, restored).await;
         done.fetch_add(len, Ordering::Relaxed);
         left_out
     });
@@ -72,7 +82,11 @@ async fn apply_stage(
 }
 
 /// Executes jobs in as few inputs as possible: one for neighbours in the same virtual host.
-async fn apply_batch(target: &Definitions, batch: Vec<Job>) -> Result<Vec<LeftOut>, Error> {
+async fn apply_batch(
+    target: &Definitions,
+    batch: Vec<Job>,
+    restored: Option<Creator>,
+) -> Result<Vec<LeftOut>, Error> {
     let mut left_out = Vec::new();
     let mut batch = batch.into_iter().peekable();
     while let Some(first) = batch.next() {
@@ -87,6 +101,7 @@ async fn apply_batch(target: &Definitions, batch: Vec<Job>) -> Result<Vec<LeftOu
         };
         let answers = match client {
             Ok(client) => {
+                restored.into_iter().for_each(|creator| client.declare_as(creator, false));
                 let commands: Vec<_> = jobs.iter().map(|job| command(&job.change)).collect();
                 client.ask_all(commands).await
             }

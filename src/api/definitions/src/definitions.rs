@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isthmus_auth::{Hashing, SharedDirectory};
 use isthmus_broker::{Author, Broker, Client, Leader, Unrestricted};
+use isthmus_model::Creator;
 use tokio::sync::Mutex;
 
 use crate::{AwsDefinitions, Error, Links};
@@ -48,9 +49,11 @@ impl Definitions {
         Ok(self.with_author(self.broker.operator().await?))
     }
 
-    /// A client that changes the topology of `vhost`.
+    /// A client that changes the topology of `vhost`. What it declares is the operator's.
     pub(crate) async fn client(&self, vhost: &Arc<str>) -> Result<Client, Error> {
-        Ok(self.with_author(self.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?))
+        let client = self.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?;
+        client.declare_as(Creator::Operator, true);
+        Ok(self.with_author(client))
     }
 
     fn with_author(&self, client: Client) -> Client {

@@ -1,16 +1,17 @@
 //! Restores deleted definitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use isthmus_auth::iam::DELETED_SUFFIX;
 use isthmus_auth::{AccessKeys, StoredAccessKey, User};
+use isthmus_broker::trash_record::Creators;
 use isthmus_broker::{Definition, Settings};
 use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
-    Destination, QueueDef, QueueId, SettingKey, SettingKind, Table, TopologyChange,
+    Creator, Destination, QueueDef, QueueId, SettingKey, SettingKind, Table, TopologyChange,
     VHOST_QUEUE_TYPE, Value as ModelValue, users,
 };
 use serde_json::{Value, json};
@@ -24,7 +25,8 @@ impl Definitions {
     /// Creates `deleted` again, as far as it is missing. Returns what cannot be restored: because a
     /// new object has its name, it belongs to something that does not exist, it would delete messages,
     /// or it is an access key that `access_keys` can no longer decrypt. A user who was created after
-    /// `deleted_ms` gets nothing that belonged to its name.
+    /// `deleted_ms` gets nothing that belonged to its name. Exchanges, queues and bindings get their
+    /// `creators` back.
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
@@ -32,16 +34,28 @@ impl Definitions {
         &'a self,
         deleted: Vec<Definition>,
         deleted_ms: u64,
+        creators: &'a Creators,
         access_keys: &'a AccessKeys,
     ) -> BoxFuture<'a, Result<Vec<LeftOut>, Error>> {
-        Box::pin(restore(self, deleted, deleted_ms, access_keys))
+        Box::pin(restore(self, deleted, deleted_ms, creators, access_keys))
     }
+}
+
+/// When a definition is restored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Order {
+    First,
+    Exchanges,
+    Queues,
+    Bindings,
+    Last,
 }
 
 async fn restore(
     target: &Definitions,
     deleted: Vec<Definition>,
     deleted_ms: u64,
+    creators: &Creators,
     access_keys: &AccessKeys,
 ) -> Result<Vec<LeftOut>, Error> {
     // Settings must not change between the check and the restore.
@@ -60,13 +74,13 @@ async fn restore(
     };
     let marked = |name: &str| is_newer(name).then(|| format!("{name}{DELETED_SUFFIX}"));
     let mut left_out = Vec::new();
-    let [mut first, mut exchanges, mut queues, mut bindings, mut last] =
-        [const { Stage::new() }; 5];
+    let mut stages = BTreeMap::<(Order, Creator), Stage>::new();
     for definition in deleted {
         let (section, entry) = named(&definition);
-        let (stage, change) = match definition {
+        let creator = definition.object().map(|it| creators.of_object(&it)).unwrap_or_default();
+        let (order, change) = match definition {
             Definition::Vhost(name) => {
-                (&mut first, Change::Manage(ManageOp::DeclareVhost { name }))
+                (Order::First, Change::Manage(ManageOp::DeclareVhost { name }))
             }
             // An undo that was interrupted has brought it back.
             Definition::Setting { key, value }
@@ -96,26 +110,28 @@ async fn restore(
                     Some(map) => Change::Shards(key, map),
                     None => Change::Manage(ManageOp::Set { key, value: Some(value) }),
                 };
-                (if is_last { &mut last } else { &mut first }, change)
+                (if is_last { Order::Last } else { Order::First }, change)
             }
             Definition::Exchange { vhost, def } => {
                 let change = TopologyChange::DeclareExchange((*def).clone());
-                (&mut exchanges, Change::Topology(vhost, change))
+                (Order::Exchanges, Change::Topology(vhost, change))
             }
             Definition::Queue { vhost, def, attributes } => {
                 let mut def = (*def).clone();
                 keep_type(&settings, &vhost, &mut def);
                 let attributes = export::without_state(attributes);
                 let change = TopologyChange::DeclareQueueWith { def, attributes };
-                (&mut queues, Change::Topology(vhost, change))
+                (Order::Queues, Change::Topology(vhost, change))
             }
             Definition::Binding { vhost, def } => {
-                (&mut bindings, Change::Topology(vhost, TopologyChange::Bind(def)))
+                (Order::Bindings, Change::Topology(vhost, TopologyChange::Bind(def)))
             }
         };
-        stage.push(Job { section, entry, change });
+        stages.entry((order, creator)).or_default().push(Job { section, entry, change });
     }
-    left_out.extend(apply::apply(target, vec![first, exchanges, queues, bindings, last]).await?);
+    for ((_, creator), stage) in stages {
+        left_out.extend(apply::apply_as(target, vec![stage], Some(creator)).await?);
+    }
     Ok(left_out)
 }
 

@@ -337,6 +337,20 @@ impl ClientSession {
         }
     }
 
+    /// Checks a command's permissions, and drops it.
+    pub(super) async fn check_only(
+        &self,
+        command: impl FnOnce(Token) -> Command,
+    ) -> Result<(), CommandError> {
+        let checked = self.check(&mut *self.access.lock().await, command(Token::SILENT)).await;
+        checked.refused.map_or(Ok(()), |refused| Err(refused.error))
+    }
+
+    /// Submits a command that needs no permission and has no answer. It shares the next one's turn.
+    pub(super) fn submit_unchecked(&self, command: impl FnOnce(Token) -> Command) {
+        self.common.driver.submit_batched(self.commands(vec![command(Token::SILENT)]));
+    }
+
     pub(super) fn grant_queue(&self, queue: &str) {
         self.inbox.lock().owned.add(queue.into());
     }

@@ -28,6 +28,7 @@ use isthmus_model::{
 
 pub use stream::decode_chunk;
 pub(crate) use stream::{decode_chunk_index, encode_chunk, encode_chunk_index};
+pub(crate) use topology::put_object;
 pub use value::LEVELS_MAX;
 pub use wire::DecodeError;
 use wire::{Reader, put_bytes, put_opt_uint, put_uint};
@@ -238,6 +239,12 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             put_uint(out, from.0);
             put_uint(out, to.0);
         }
+        Fact::Creator { vhost, object, creator } => {
+            out.push(102);
+            put_bytes(out, vhost.as_bytes());
+            topology::put_object(out, object);
+            topology::put_creator(out, *creator);
+        }
         Fact::NextQueue(id) => {
             out.push(15);
             put_uint(out, id.0);
@@ -433,6 +440,11 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             to: QueueId(r.uint()?),
         },
         101 => Fact::CopyStream { from: QueueId(r.uint()?), to: QueueId(r.uint()?) },
+        102 => Fact::Creator {
+            vhost: r.arc_str()?,
+            object: Box::new(topology::object(r)?),
+            creator: topology::creator(r)?,
+        },
         15 => Fact::NextQueue(QueueId(r.uint()?)),
         16 => Fact::DeleteVhost(r.arc_str()?),
         66 => Fact::Deleting {

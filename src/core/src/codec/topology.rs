@@ -1,8 +1,8 @@
 //! Declarations in the log.
 
 use isthmus_model::{
-    BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QueueDef, QueueOptions,
-    SharedOptions,
+    BindingDef, Creator, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QueueDef,
+    QueueOptions, SharedOptions, TopologyObject,
 };
 
 use super::value::{put_table, table};
@@ -141,5 +141,48 @@ pub(super) fn binding(r: &mut Reader<'_>) -> Result<BindingDef, DecodeError> {
         },
         routing_key: r.arc_str()?,
         arguments: table(r)?,
+    })
+}
+
+pub(crate) fn put_object(out: &mut Vec<u8>, object: &TopologyObject) {
+    match object {
+        TopologyObject::Queue(name) => {
+            out.push(0);
+            put_bytes(out, name.as_bytes());
+        }
+        TopologyObject::Exchange(name) => {
+            out.push(1);
+            put_bytes(out, name.as_bytes());
+        }
+        TopologyObject::Binding(def) => {
+            out.push(2);
+            put_binding(out, def);
+        }
+    }
+}
+
+pub(super) fn object(r: &mut Reader<'_>) -> Result<TopologyObject, DecodeError> {
+    Ok(match r.u8()? {
+        0 => TopologyObject::Queue(r.arc_str()?),
+        1 => TopologyObject::Exchange(r.arc_str()?),
+        2 => TopologyObject::Binding(binding(r)?),
+        _ => return Err(r.error("an unknown kind of object")),
+    })
+}
+
+pub(super) fn put_creator(out: &mut Vec<u8>, creator: Creator) {
+    out.push(match creator {
+        Creator::Client => 0,
+        Creator::Operator => 1,
+        Creator::Unknown => 2,
+    });
+}
+
+pub(super) fn creator(r: &mut Reader<'_>) -> Result<Creator, DecodeError> {
+    Ok(match r.u8()? {
+        0 => Creator::Client,
+        1 => Creator::Operator,
+        2 => Creator::Unknown,
+        _ => return Err(r.error("an unknown creator")),
     })
 }

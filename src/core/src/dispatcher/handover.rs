@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::loss::{Loss, LossReason};
-use isthmus_model::{BindingDef, Destination, QueueId, Sequence};
+use isthmus_model::{BindingDef, Destination, QueueId, Sequence, TopologyObject};
 
 use super::Dispatcher;
 use super::queues::{Queue, TIMED_OUT};
@@ -194,7 +194,9 @@ impl Dispatcher {
                 }
             }
             Subject::Binding(vhost, def) => {
-                self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+                let fact = Fact::Bind { vhost: Arc::clone(&vhost), def: def.clone() };
+                self.turn.proposals.add(fact, DECLARATION_BYTES);
+                self.topology_editor().log_creator(&vhost, TopologyObject::Binding(def));
             }
             Subject::TrashItem(id) => self.redirect_to_trash(ledger, id),
             Subject::Messages(messages) => self.promote_messages(messages),

@@ -65,7 +65,7 @@ impl Fact {
             | Fact::Watermark { .. }
             | Fact::Recall(_)
             | Fact::Trash { .. } => FORMAT_6,
-            Fact::CopyStream { .. } => FORMAT_NEWEST,
+            Fact::CopyStream { .. } | Fact::Creator { .. } => FORMAT_NEWEST,
             Fact::DeclareQueue { def, .. } => match def.lifetime {
                 Lifetime::Durable => FORMAT_6,
                 Lifetime::Volatile | Lifetime::Exclusive(_) => FORMAT_NEWEST,

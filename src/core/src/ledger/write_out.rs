@@ -310,6 +310,11 @@ impl Ledger {
             for def in topology.bindings(vhost).into_iter().flatten() {
                 facts.push(Fact::Bind { vhost: Arc::clone(vhost), def: def.clone() });
             }
+            if self.format() >= crate::FORMAT_NEWEST {
+                facts.extend(topology.creators(vhost).into_iter().map(|(object, creator)| {
+                    Fact::Creator { vhost: Arc::clone(vhost), object: Box::new(object), creator }
+                }));
+            }
         }
         facts.extend(self.settings.iter().map(|(key, value)| Fact::Setting {
             key: key.clone(),

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use isthmus_model::{BindingDef, Destination};
+use isthmus_model::{BindingDef, Creator, Destination};
 
 use super::tree::Tree;
 use super::values::Canonical;
@@ -13,13 +13,18 @@ use super::values::Canonical;
 #[derive(Debug)]
 pub(super) struct Binding {
     pub(super) def: BindingDef,
+    pub(super) creator: Creator,
     arguments: Canonical,
 }
 
 impl Binding {
     pub(super) fn new(def: BindingDef) -> Binding {
         let arguments = Canonical::of(&def.arguments);
-        Binding { def, arguments }
+        Binding { def, creator: Creator::Client, arguments }
+    }
+
+    pub(super) fn created_by(self, creator: Creator) -> Binding {
+        Binding { creator, ..self }
     }
 
     fn key(&self) -> (&str, &Destination, &str, &Canonical) {

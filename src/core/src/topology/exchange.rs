@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::federation::{HopLimit, RECEIVED_FROM};
 use isthmus_model::shards::{ShardRoutes, hash_key};
-use isthmus_model::{BindingDef, ExchangeDef, ExchangeKind, Table};
+use isthmus_model::{BindingDef, Creator, ExchangeDef, ExchangeKind, Table};
 
 use super::bindings::{Binding, Bindings};
 use super::by_text::ByText;
@@ -37,6 +37,7 @@ pub(super) struct Exchange {
     pub(super) is_own: bool,
     /// Whether it is in the log. A non-durable exchange can be, too.
     pub(super) is_stored: bool,
+    pub(super) creator: Creator,
     routes: Routes,
 }
 
@@ -90,6 +91,7 @@ impl Exchange {
                 .map(Arc::from),
             is_own: isthmus_model::presence::carries_events(&def.name),
             is_stored: def.durable,
+            creator: Creator::Client,
             def: Arc::new(def),
             outbound: Bindings::default(),
             inbound: Bindings::default(),

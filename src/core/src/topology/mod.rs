@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `vhost` | both ends of every binding, and what goes with what when something is removed |
 //! | `exchange` | which structure each kind of exchange routes with |
+//! | `creators` | who has created each object |
 //! | `explain` | why a message goes where it goes |
 //! | `rule` | bindings with a filter or a mark |
 //! | `virtual_topics` | which topics the binding of a wildcard queue reaches |
@@ -23,6 +24,7 @@
 
 mod bindings;
 mod by_text;
+mod creators;
 mod equivalence;
 mod error;
 mod exchange;

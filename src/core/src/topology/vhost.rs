@@ -6,7 +6,10 @@ use std::sync::Arc;
 use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::internal::is_direct_reply;
 use isthmus_model::shards::ShardRoutes;
-use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId};
+use isthmus_model::{
+    BindingDef, Creator, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId,
+    TopologyObject,
+};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use super::bindings::{Binding, Bindings};
@@ -30,7 +33,8 @@ pub(super) struct Queue {
     pub(super) entry: QueueEntry,
     pub(super) inbound: Bindings,
     /// Whether it is in the log. After a handover, a non-durable queue is too.
-    is_stored: bool,
+    pub(super) is_stored: bool,
+    pub(super) creator: Creator,
 }
 
 /// The origin of a declaration.
@@ -118,6 +122,11 @@ impl VirtualHost {
         self.queues.values().map(|queue| &queue.entry)
     }
 
+    /// The same with all that is known of them.
+    pub(super) fn all_queues(&self) -> impl Iterator<Item = &Queue> {
+        self.queues.values()
+    }
+
     /// The queues that `other` does not have, in no order.
     pub(super) fn queues_not_in<'t>(&'t self, other: &VirtualHost) -> Vec<&'t QueueEntry> {
         // Where all differ, looking up each name would take longer than making a set.
@@ -162,6 +171,28 @@ impl VirtualHost {
     pub(super) fn mark_queue_stored(&mut self, queue: &str) {
         if let Some(queue) = self.queues.get_mut(queue) {
             queue.is_stored = true;
+        }
+    }
+
+    pub(super) fn binding(&self, def: &BindingDef) -> Option<&Arc<Binding>> {
+        self.exchanges.get(&def.source)?.outbound.get(&Binding::new(def.clone()))
+    }
+
+    pub(super) fn set_creator(&mut self, object: &TopologyObject, creator: Creator) {
+        match object {
+            TopologyObject::Exchange(name) => {
+                self.exchanges.get_mut(name).into_iter().for_each(|it| it.creator = creator);
+            }
+            TopologyObject::Queue(name) => {
+                self.queues.get_mut(name).into_iter().for_each(|it| it.creator = creator);
+            }
+            // Snapshots share a binding, so it is replaced.
+            TopologyObject::Binding(def) => {
+                let resolved = self.binding(def).and_then(|kept| self.resolve(&kept.def).ok());
+                let Some((binding, target)) = resolved else { return };
+                self.detach(&binding, &mut Removed::default());
+                self.attach(&Arc::new(binding.created_by(creator)), &target);
+            }
         }
     }
 
@@ -271,7 +302,8 @@ impl VirtualHost {
         self.unlimited += usize::from(is_unlimited(&name));
         let is_stored = def.lifetime == Lifetime::Durable;
         let entry = QueueEntry { id, def };
-        self.queues.insert(name, Queue { entry, inbound: Bindings::default(), is_stored });
+        let (inbound, creator) = (Bindings::default(), Creator::Client);
+        self.queues.insert(name, Queue { entry, inbound, is_stored, creator });
         self.visible += usize::from(is_listed);
         Ok(DeclaredQueue::New)
     }

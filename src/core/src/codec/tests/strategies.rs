@@ -117,6 +117,18 @@ fn queue_def() -> impl Strategy<Value = QueueDef> {
     )
 }
 
+fn creator_fact() -> impl Strategy<Value = Fact> {
+    use isthmus_model::{Creator, TopologyObject};
+    let object = prop_oneof![
+        name().prop_map(TopologyObject::Queue),
+        name().prop_map(TopologyObject::Exchange),
+        binding_def().prop_map(TopologyObject::Binding),
+    ];
+    let creator = prop::sample::select(vec![Creator::Client, Creator::Operator, Creator::Unknown]);
+    (name(), object.prop_map(Box::new), creator)
+        .prop_map(|(vhost, object, creator)| Fact::Creator { vhost, object, creator })
+}
+
 fn binding_def() -> impl Strategy<Value = BindingDef> {
     let destination =
         prop_oneof![name().prop_map(Destination::Queue), name().prop_map(Destination::Exchange)];
@@ -254,6 +266,7 @@ fn fact() -> impl Strategy<Value = Fact> {
         }),
         id().prop_map(|id| Fact::DeleteQueue { id }),
         (name(), binding_def()).prop_map(|(vhost, def)| Fact::Bind { vhost, def }),
+        creator_fact(),
         (name(), binding_def()).prop_map(|(vhost, def)| Fact::Unbind { vhost, def }),
         name().prop_map(Fact::DeleteVhost),
         (name(), proptest::option::of(name()))

@@ -153,6 +153,7 @@ impl Dispatcher {
         }
         self.cleanup.departing.remove(&id);
         self.catalog.take_trash_record(id);
+        self.catalog.set_declaring(id, None);
         let Some(session) = self.sessions.remove(id) else { return };
         self.stats.traffic.forget_session(session.protocol);
         self.note_departure(id, &session);

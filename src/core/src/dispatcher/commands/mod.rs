@@ -27,6 +27,7 @@ use super::sessions::{Request, ResumeOn, Session};
 use super::turn::Effect;
 use crate::Ledger;
 use crate::clients::ClientKey;
+use crate::dispatcher::topology::Declaring;
 
 pub(crate) use self::vhosts::VhostDeletion;
 
@@ -305,6 +306,10 @@ impl Dispatcher {
             ManageOp::UseTrash { record } => {
                 let result = self.declarations().use_trash(id, record);
                 self.sessions.answer(&mut self.turn, id, token, result);
+            }
+            ManageOp::DeclareAs { creator, adopts } => {
+                let declaring = self.sessions.contains(id).then_some(Declaring { creator, adopts });
+                self.catalog.set_declaring(id, declaring);
             }
             ManageOp::Trash(op) => self.manage_trash(ledger, id, token, op),
             ManageOp::OpenParking { queue } => {

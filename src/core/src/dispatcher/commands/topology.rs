@@ -59,8 +59,14 @@ impl Dispatcher {
                     return self.sessions.suspend(id, rest, ResumeOn::NextTurn);
                 }
                 self.stats.events.acting = Some(id);
-                self.subscribe_to_advisories(id, &vhost, &change)
-                    .unwrap_or_else(|| self.try_topology(ledger, id, &vhost, change))
+                let pending = self.catalog.pending_creator(id, &vhost, &change);
+                let result = self
+                    .subscribe_to_advisories(id, &vhost, &change)
+                    .unwrap_or_else(|| self.try_topology(ledger, id, &vhost, change));
+                if let (Some(pending), Ok(reply)) = (pending, &result) {
+                    self.topology_editor().record_creator(&vhost, pending, reply);
+                }
+                result
             }
             Err(error) => Err(error),
         };

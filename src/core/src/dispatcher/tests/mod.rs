@@ -10,6 +10,7 @@ mod browsing;
 mod choose;
 mod clients;
 mod clients_model;
+mod creators;
 mod credit;
 mod deadletter;
 mod dedup;

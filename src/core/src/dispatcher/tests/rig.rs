@@ -119,6 +119,17 @@ impl Rig {
         Rig::with_outbox(u64::MAX)
     }
 
+    /// A rig whose log begins with these facts of release 0.5.
+    pub(super) fn upgraded(old: impl IntoIterator<Item = Fact>) -> Rig {
+        let mut rig = Rig::new();
+        (rig.ledger, rig.log) = (Ledger::new(), Vec::new());
+        let mut facts = rig.ledger.term_facts(1, rig.options.salt(1), crate::FORMAT_6);
+        facts.extend([Fact::DeclareVhost(VHOST.into())].into_iter().chain(old));
+        rig.apply(encoded(&LogEntry { time: rig.clock.log, facts }));
+        rig.begin_term();
+        rig
+    }
+
     /// A rig whose sessions' outboxes hold so many bytes.
     pub(super) fn with_outbox(bytes: u64) -> Rig {
         Rig::with_outboxes(bytes, bytes)

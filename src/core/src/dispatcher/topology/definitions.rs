@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     BindingDef, ExchangeDef, Lifetime, QueueDef, SessionId, SettingKey, SettingKind, Table,
-    TopologyChange,
+    TopologyChange, TopologyObject,
 };
 
 use super::Catalog;
@@ -61,6 +61,18 @@ pub enum Definition {
         /// Its value.
         value: Arc<Table>,
     },
+}
+
+impl Definition {
+    /// `None` unless it is an exchange, a queue or a binding.
+    pub fn object(&self) -> Option<TopologyObject> {
+        Some(match self {
+            Definition::Exchange { def, .. } => TopologyObject::Exchange(Arc::clone(&def.name)),
+            Definition::Queue { def, .. } => TopologyObject::Queue(Arc::clone(&def.name)),
+            Definition::Binding { def, .. } => TopologyObject::Binding(def.clone()),
+            Definition::Vhost(_) | Definition::Setting { .. } => return None,
+        })
+    }
 }
 
 /// What one command has changed.

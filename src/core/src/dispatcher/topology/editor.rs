@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::parking_queue;
-use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
+use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table, TopologyObject};
 
 use super::{DECLARATION_BYTES, TopologyEditor};
 use crate::dispatcher::advisories::Change;
@@ -106,7 +106,10 @@ impl TopologyEditor<'_> {
         let Some(queue) = self.queues.get(id) else { return };
         let (vhost, def) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def));
         self.catalog.topology.mark_queue_stored(&vhost, &def.name);
-        self.turn.proposals.add(Fact::DeclareQueue { vhost, id, def }, DECLARATION_BYTES);
+        let object = TopologyObject::Queue(Arc::clone(&def.name));
+        let fact = Fact::DeclareQueue { vhost: Arc::clone(&vhost), id, def };
+        self.turn.proposals.add(fact, DECLARATION_BYTES);
+        self.log_creator(&vhost, object);
         self.queues.mark_stored(self.turn, id);
     }
 

@@ -11,6 +11,7 @@ mod access;
 mod atomic_deletion;
 mod bindings;
 mod consumer_policies;
+mod creators;
 mod declarations;
 mod definitions;
 mod deletion;
@@ -41,6 +42,7 @@ use crate::policy::Policies;
 use crate::topology::{Topology, TopologyError};
 use crate::{Ledger, RunMap};
 
+pub(crate) use self::creators::Declaring;
 pub(crate) use self::declarations::Declarer;
 pub(crate) use self::definitions::is_of_definitions;
 pub use self::definitions::{AuditStamp, Definition, DefinitionChange, DeletedMessages};
@@ -86,6 +88,8 @@ pub(crate) struct Catalog {
     filling: VecDeque<(NewItem, Box<RunMap>)>,
     /// The sessions whose next purge or deletion uses the trash.
     trash_records: BTreeMap<SessionId, Table>,
+    /// The sessions that do not declare for a client.
+    declaring: BTreeMap<SessionId, Declaring>,
 }
 
 /// Creates and deletes parts of the topology, and logs that.
@@ -131,6 +135,7 @@ impl Catalog {
             captures: BTreeMap::new(),
             filling: VecDeque::new(),
             trash_records: BTreeMap::new(),
+            declaring: BTreeMap::new(),
         }
     }
 

@@ -190,6 +190,7 @@ impl Declarations<'_> {
             let order = shards.as_ref().map_or(at as i64, |map| map.shards[at].number.into());
             self.add_partition(ledger, session, (vhost, name), &def, order, partition)?;
         }
+        self.topology_editor().record_super_stream_creator(session, vhost, name);
         let Some(map) = shards else { return Ok(()) };
         self.topology_editor().store_shards(vhost, name, ShardMap { version: 0, ..map })
     }

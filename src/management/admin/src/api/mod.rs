@@ -266,7 +266,9 @@ impl Api {
         access: Box<dyn Access>,
     ) -> Result<Client, ApiError> {
         let client = self.broker()?.client_of_protocol(vhost, access, crate::traffic::HTTP);
-        Ok(request::sign(client.await?))
+        let client = request::sign(client.await?);
+        client.declare_as(isthmus_model::Creator::Operator, false);
+        Ok(client)
     }
 
     /// Sets or removes a setting.

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use isthmus_model::trash::TrashOp;
-use isthmus_model::{CommandError, Lifetime, QueueDef, QueueId, Reply, SessionId, Table, Token};
+use isthmus_model::{
+    CommandError, Lifetime, QueueDef, QueueId, Reply, SessionId, Table, Token, TopologyObject,
+};
 
 use super::{ALL_SEQUENCES, FACT_BYTES, TrashItem};
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::{QueueEffect, without_deletion};
 use crate::stream::Control;
 use crate::topology::HOLDING_PREFIX;
-use crate::trash_record::{self, IS_CUT, VHOST};
+use crate::trash_record::{self, Creators, IS_CUT, VHOST};
 use crate::{Fact, Ledger};
 
 /// The arguments with which a stream would lose again what a retention has cut off.
@@ -186,6 +188,9 @@ impl Dispatcher {
             false => topology.declare_system_queue(vhost, Arc::clone(&def), id)?,
         };
         self.topology_editor().add_queue(vhost, def);
+        let deleted = TopologyObject::Queue(Arc::clone(&item.queue));
+        let creator = Creators::read(&item.record).of_object(&deleted);
+        self.topology_editor().set_creator(vhost, TopologyObject::Queue(name), creator);
         let attributes = without_deletion(attributes);
         if !attributes.is_empty() {
             self.queues.change_attributes(&mut self.turn, id, attributes);

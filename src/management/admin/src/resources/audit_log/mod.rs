@@ -378,7 +378,8 @@ async fn undo(
     };
     let (working, kept) = (Arc::clone(&api), deleted.clone());
     let restoring = request::spawn(async move {
-        Ok(working.definitions()?.restore(deleted, deleted_ms, &working.access_keys).await?)
+        let (definitions, creators) = (working.definitions()?, Default::default());
+        Ok(definitions.restore(deleted, deleted_ms, &creators, &working.access_keys).await?)
     });
     let restored = restoring.await.unwrap_or(Err(ApiError::Unavailable));
     let left_out = restored.inspect_err(|_| {

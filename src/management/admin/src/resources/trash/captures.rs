@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use isthmus_api::trash::TrashKind;
 use isthmus_broker::trash_record::{self, IS_LOST, KIND, ROOM};
-use isthmus_broker::{Definition, TrashCandidate};
+use isthmus_broker::{Definition, Topology, TrashCandidate};
 use isthmus_contract::Command;
 use isthmus_model::internal::{SERVICE_QUEUE_PREFIX, parking_queue};
 use isthmus_model::loss::{self, Loss, LossReason, SubjectKind};
@@ -104,7 +104,8 @@ impl<'a> Protection<'a> {
         let mut capture = None;
         if let Some(mut record) = self.record(admission).await? {
             if record.get(IS_LOST).is_none() {
-                record = describe(record, &mut subject, &queues).await?;
+                let topology = self.api.view().await?.topology;
+                record = describe(record, &mut subject, &queues, topology).await?;
             }
             let mut ids = Vec::from_iter(queues.iter().map(|queue| queue.id));
             if !is_vhost {
@@ -241,6 +242,7 @@ async fn describe(
     mut record: Table,
     subject: &mut Subject,
     queues: &[TrashCandidate],
+    topology: Topology,
 ) -> Result<Table, ApiError> {
     let Some((kind, name)) = subject.identity.clone() else { return Ok(record) };
     if let Some(home) = &subject.home {
@@ -256,7 +258,7 @@ async fn describe(
         def: Arc::clone(&queue.def),
         attributes: Some(Arc::clone(&queue.attributes)),
     }));
-    let sessions = std::mem::take(&mut subject.sessions);
+    let (sessions, vhost) = (std::mem::take(&mut subject.sessions), Arc::clone(&subject.vhost));
     spawn_blocking(move || {
         let label = serde_json::json!(kind).as_str().unwrap_or_default().to_owned();
         trash_record::set(&mut record, KIND, Value::String(label));
@@ -265,6 +267,8 @@ async fn describe(
         let bytes = notes.sum::<usize>() + trash_record::add_definitions(&mut record, &definitions);
         if bytes <= DEFINITIONS_BYTES_MAX {
             trash_record::add_sessions(&mut record, &sessions);
+            let objects = definitions.iter().filter_map(Definition::object);
+            trash_record::add_creators(&mut record, &topology, &vhost, objects);
         } else {
             definitions.retain(|definition| matches!(definition, Definition::Vhost(_)));
             trash_record::add_definitions(&mut record, &definitions);

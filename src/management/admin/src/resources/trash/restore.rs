@@ -422,7 +422,8 @@ impl Api {
         all: Vec<Definition>,
     ) -> Result<Vec<LeftOut>, ApiError> {
         let deleted_ms = trash_record::number(&item.stored.record, trash_record::TIME);
-        Ok(self.definitions()?.restore(all, deleted_ms, &self.access_keys).await?)
+        let creators = trash_record::Creators::read(&item.stored.record);
+        Ok(self.definitions()?.restore(all, deleted_ms, &creators, &self.access_keys).await?)
     }
 
     /// Returns the number of messages.
