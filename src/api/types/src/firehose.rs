@@ -85,7 +85,7 @@ pub struct DeliveryReading {
     pub secret_error: Option<String>,
     /// The age of the oldest of them.
     pub oldest_seconds: Option<u64>,
-    /// When the last delivery was completed.
+    /// When the destination last accepted a record.
     pub last_delivery_at: Option<u64>,
     /// Since when every attempt has failed.
     pub failing_since: Option<u64>,
@@ -208,9 +208,9 @@ pub struct DeliveryCounts {
     pub delivered: u64,
     /// Their bytes.
     pub delivered_bytes: u64,
-    /// Objects written and requests sent.
+    /// Objects written and requests that succeeded.
     pub deliveries: u64,
-    /// Attempts that failed.
+    /// Attempts that failed, whether or not they were repeated.
     pub failed_attempts: u64,
     /// Records written to the error output instead of the destination.
     pub error_records: u64,

@@ -87,6 +87,7 @@ impl<'a> Delivery<'a> {
                 });
             }
             self.outcome.records_dropped += part.dropped;
+            self.outcome.final_failures += part.final_failures;
             error_output::write_unprocessed(&mut self, part.errors).await;
             error_output::skip_queued(&mut self, &mut part.items);
             if !part.items.is_empty() {
@@ -96,6 +97,7 @@ impl<'a> Delivery<'a> {
                 break;
             }
         }
+        self.outcome.final_failures += self.retries.final_failures;
         Ok(Outcome { records_deaggregated: splitter.added, ..self.outcome })
     }
 

@@ -115,6 +115,8 @@ pub struct Outcome {
     pub bytes_delivered: u64,
     /// Objects, requests or transactions that carried them.
     pub requests: u64,
+    /// Failed attempts after which records were given up. The earlier ones were reported at once.
+    pub final_failures: u64,
     /// Records that the destination already had.
     pub records_skipped: u64,
     /// What a PostgreSQL destination has now. If it is behind, the delivery is incomplete.

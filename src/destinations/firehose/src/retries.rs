@@ -62,6 +62,8 @@ pub(crate) struct Retries<'a> {
     failing_since: Option<Instant>,
     /// The failed attempts of the current request.
     attempts: u32,
+    /// The failed attempts that were not repeated, and therefore not reported.
+    pub(crate) final_failures: u64,
 }
 
 impl<'a> Retries<'a> {
@@ -71,7 +73,15 @@ impl<'a> Retries<'a> {
         used: Duration,
         pause_max: Duration,
     ) -> Retries<'a> {
-        Retries { on_failure, duration, pause_max, used, failing_since: None, attempts: 0 }
+        Retries {
+            on_failure,
+            duration,
+            pause_max,
+            used,
+            failing_since: None,
+            attempts: 0,
+            final_failures: 0,
+        }
     }
 
     pub(crate) fn attempts(&self) -> u32 {
@@ -95,6 +105,7 @@ impl<'a> Retries<'a> {
         let left = self.duration.map_or(Duration::MAX, |duration| duration.saturating_sub(used));
         if problem.is_final || left.is_zero() {
             // It is not reported: the caller may cancel at each report, and would never get past it.
+            self.final_failures += 1;
             return Err(problem.into_reason(error_type, std::mem::take(&mut self.attempts) + 1));
         }
         self.pause(&problem.message, left).await;

@@ -20,9 +20,11 @@ BAD = [RECORDS[n] for n in (0, 5, 6, 11)]
 GOOD = [each for each in RECORDS if each not in BAD]
 
 
-def put_and_check(broker: Broker, stream: DeliveryStream, bucket: Bucket, prefix: str = "") -> None:
+def put_and_check(
+    broker: Broker, stream: DeliveryStream, bucket: Bucket, prefix: str = "", failures: int = 0
+) -> None:
     stream.put(*RECORDS)
-    stream.wait_for(broker, delivered=len(GOOD), error_records=len(BAD), failed_attempts=0)
+    stream.wait_for(broker, delivered=len(GOOD), error_records=len(BAD), failed_attempts=failures)
     assert set(errors(bucket, len(BAD), prefix)) == set(BAD)
 
 
@@ -42,9 +44,9 @@ def test_an_endpoint_gets_the_good_records_in_order(
     stored: list[bytes] = []
     with Endpoint(answer).running() as endpoint:
         retries = {"DurationInSeconds": retry_s}
-        put_and_check(
-            broker, to_endpoint(firehose, bucket, endpoint.url, RetryOptions=retries), bucket
-        )
+        stream = to_endpoint(firehose, bucket, endpoint.url, RetryOptions=retries)
+        # These statuses count as an outage until the retries end.
+        put_and_check(broker, stream, bucket, failures=int(retry_s == 0))
     assert stored == GOOD
 
 
@@ -148,5 +150,5 @@ def test_a_record_that_breaks_the_function_fails_alone(
     function = functions.add(fragile)
     function["Parameters"].append({"ParameterName": "NumberOfRetries", "ParameterValue": "0"})
     stream = DeliveryStream(firehose, bucket.destination(**processing(function)))
-    put_and_check(broker, stream, bucket, "processing-failed/")
+    put_and_check(broker, stream, bucket, "processing-failed/", failures=1)
     assert list(bucket.objects("2").values()) == [b"".join(GOOD)]

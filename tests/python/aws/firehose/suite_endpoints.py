@@ -61,6 +61,13 @@ def test_what_an_endpoint_does_not_accept_goes_to_s3(firehose, bucket, answer, r
     assert (error["errorCode"], error["attemptsMade"]) == (f"HttpEndpoint.{code}", 1)
 
 
+def test_a_request_that_fails_without_a_retry_is_no_delivery(broker, firehose, bucket):
+    with Endpoint(lambda _: (500, {})).running() as endpoint:
+        stream = to_endpoint(firehose, bucket, endpoint.url, RetryOptions=NO_RETRIES)
+        stream.put(b"a")
+        stream.wait_for(broker, error_records=1, failed_attempts=1, deliveries=0, last_delivery_at=None)
+
+
 def test_only_the_operators_networks_are_reached(broker, firehose, bucket):
     with pytest.raises(ClientError, match=r"InvalidArgumentException.*aws\.firehose\.targets"):
         to_endpoint(firehose, bucket, "https://127.0.0.2/")

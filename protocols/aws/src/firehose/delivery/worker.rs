@@ -621,7 +621,10 @@ impl Worker {
         if report.failing_since_ms.take().is_some() && outcome.records_delivered > 0 {
             tracing::info!(vhost = &*key.vhost, name = &*key.name, "Firehose delivery resumed");
         }
-        (report.state, report.last_delivery_ms) = (DeliveryState::Delivering, Some(now_ms));
+        report.state = DeliveryState::Delivering;
+        if outcome.records_delivered > 0 {
+            report.last_delivery_ms = Some(now_ms);
+        }
         match self.input {
             Input::Source => {
                 self.cursors.advance(ranges);
@@ -645,6 +648,7 @@ impl Worker {
         report.counts.delivered += outcome.records_delivered;
         report.counts.delivered_bytes += outcome.bytes_delivered;
         report.counts.deliveries += outcome.requests;
+        report.counts.failed_attempts += outcome.final_failures;
         report.counts.skipped += outcome.records_skipped;
         report.counts.dropped += outcome.records_dropped;
         report.counts.error_records += outcome.error_records;

@@ -111,7 +111,7 @@ async fn invoke(
     let retries = Retries::new(on_failure, None, Duration::ZERO, PAUSE_MAX);
     let mut calls = Calls { delivery, lambda, function, items, retries, results: BTreeMap::new() };
     let errors = send_all(&mut calls, PROCESSING_FAILED, items).await.into_errors();
-    let mut batch = Batch::default();
+    let mut batch = Batch { final_failures: calls.retries.final_failures, ..Batch::default() };
     calls.results.into_values().for_each(|result| batch.append(result));
     errors.into_iter().for_each(|error| batch.push_error(error));
     batch

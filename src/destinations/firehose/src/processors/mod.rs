@@ -50,6 +50,8 @@ pub(crate) struct Batch {
     pub(crate) items: Vec<Item>,
     pub(crate) errors: Vec<ErrorRecord>,
     pub(crate) dropped: u64,
+    /// Invocations of the function after whose failure records were given up.
+    pub(crate) final_failures: u64,
     /// The memory that it takes.
     pub(crate) weight: usize,
 }
@@ -70,6 +72,7 @@ impl Batch {
         self.items.extend(other.items);
         self.errors.extend(other.errors);
         self.dropped += other.dropped;
+        self.final_failures += other.final_failures;
         self.weight += other.weight;
     }
 }

@@ -27,7 +27,7 @@ static METRICS: [Metric<DeliveryReading>; 22] = [
     counter("received_records_total", "Records that have arrived", |d| d.counts.received),
     counter("delivered_records_total", "Records delivered", |d| d.counts.delivered),
     counter("delivered_bytes_total", "Bytes delivered", |d| d.counts.delivered_bytes),
-    counter("deliveries_total", "Objects written and requests sent", |d| d.counts.deliveries),
+    counter("deliveries_total", "Objects written and successful requests", |d| d.counts.deliveries),
     counter("failed_attempts_total", "Failed delivery attempts", |d| d.counts.failed_attempts),
     counter("error_records_total", "Records written to the error output", |d| {
         d.counts.error_records

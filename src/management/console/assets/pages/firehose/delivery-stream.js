@@ -130,7 +130,7 @@ function details(stream) {
     ['Buffer', bufferOf(stream)],
     [stream.keeps_undelivered ? 'Retention of delivered records' : 'Retention of the source', kept === null ? 'No age limit' : duration(kept)],
     ['Last delivery', last !== null && ago(last)],
-    [stream.destination === 's3' ? 'Objects written' : 'Requests sent', count(counts.deliveries)],
+    [stream.destination === 's3' ? 'Objects written' : 'Successful requests', count(counts.deliveries)],
     ['Failed attempts', count(counts.failed_attempts)],
     stream.waiting_for !== null && ['Waiting for', stream.waiting_for],
     counts.deaggregated > 0 && ['Added by deaggregation', count(counts.deaggregated)],
