@@ -201,14 +201,32 @@ impl Code {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Error {
     pub(crate) code: Code,
+    /// For SDKs, in AWS's words, which some applications compare.
     pub(crate) message: Cow<'static, str>,
+    /// For operators, where AWS's words would not tell them what to correct.
+    explanation: Option<Cow<'static, str>>,
 }
 
 // `cold` makes the compiler move the code of refusals out of the way of requests that succeed.
 impl Error {
     #[cold]
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Error {
-        Error { code, message: message.into() }
+        Error { code, message: message.into(), explanation: None }
+    }
+
+    /// Adds what the management API says instead of the message.
+    #[cold]
+    pub(crate) fn explained(self, text: impl Into<Cow<'static, str>>) -> Error {
+        Error { explanation: Some(text.into()), ..self }
+    }
+
+    /// The reason that the management API gives.
+    pub(crate) fn explanation(&self) -> &str {
+        self.explanation.as_deref().unwrap_or(&self.message)
+    }
+
+    pub(crate) fn into_explanation(self) -> String {
+        self.explanation.unwrap_or(self.message).into_owned()
     }
 
     /// A parameter whose value is wrong.
@@ -216,17 +234,20 @@ impl Error {
     pub(crate) fn value(value: &str, parameter: &str, reason: &str) -> Error {
         let text = format!("Value {value}{FOR_PARAMETER}{parameter}{IS_INVALID}{reason}");
         Error::new(Code::InvalidParameterValue, text)
+            .explained(format!("{} is invalid: {reason}", label(parameter)))
     }
 
     /// A parameter that is not there.
     #[cold]
     pub(crate) fn missing(parameter: &str) -> Error {
         Error::new(Code::MissingParameter, format!("{MISSING}{parameter}."))
+            .explained(format!("{} is required", label(parameter)))
     }
 
     #[cold]
     pub(crate) fn no_queue() -> Error {
         Error::new(Code::QueueDoesNotExist, "The specified queue does not exist.")
+            .explained("the queue does not exist")
     }
 
     /// The same refusal by the name and in the words that SNS has for it.
@@ -310,6 +331,27 @@ impl Error {
         self.code.row().status < 500
             && self.retry_after_ms().is_none()
             && self.code != Code::PROVISIONED_THROUGHPUT_EXCEEDED
+    }
+}
+
+/// What operators call a parameter. They know attributes and configurations by AWS's names.
+pub(crate) fn label(parameter: &str) -> &str {
+    match parameter {
+        "DelaySeconds" => "the delay",
+        "ExplicitHashKey" | "NewStartingHashKey" => "the hash key",
+        "MaxNumberOfMessages" => "the number of messages",
+        "MaxRecordSizeInKiB" => "the maximum record size in KiB",
+        "MessageBody" => "the message body",
+        "MessageDeduplicationId" => "the deduplication ID",
+        "MessageGroupId" => "the message group ID",
+        "PartitionKey" => "the partition key",
+        "ReceiptHandle" => "the receipt handle",
+        "ShardCount" | "TargetShardCount" => "the number of shards",
+        "StreamMode" => "the capacity mode",
+        "StreamName" | "DeliveryStreamName" => "the name",
+        "VisibilityTimeout" => "the visibility timeout",
+        "WaitTimeSeconds" => "the wait time",
+        other => other,
     }
 }
 

@@ -93,7 +93,7 @@ impl Managed {
 pub(crate) fn command_error(error: Error) -> CommandError {
     let error = error.for_kinesis();
     let is_temporary = !error.is_of_sender() || error.code == Code::PROVISIONED_THROUGHPUT_EXCEEDED;
-    let why = error.message.into_owned();
+    let why = error.explanation().to_owned();
     match error.code.row().shape {
         "ResourceNotFoundException" => CommandError::NotFound(why),
         shape if shape.starts_with("AccessDenied") => CommandError::Refused(why),

@@ -13,7 +13,7 @@ use isthmus_model::{
 
 use crate::common::attributes::md5_of_all;
 use crate::common::body_md5::md5_of;
-use crate::common::error::Error;
+use crate::common::error::{Error, label};
 use crate::common::head::{Field, Fixed, as_uuid, write_attribute, write_field};
 use crate::common::signature::hash_of;
 use crate::common::value::Fields;
@@ -166,7 +166,18 @@ pub(crate) fn visible<'v>(
     let reason = format!(
         "{name} can only include alphanumeric and punctuation characters. 1 to 128 in length."
     );
-    Err(Error::value(&text, name, &reason))
+    Err(Error::value(&text, name, &reason).explained(format!(
+        "{} must have 1 to 128 ASCII letters, digits or punctuation marks, and no spaces",
+        label(name)
+    )))
+}
+
+/// Explains why a message of this size is refused.
+pub(crate) fn too_long(bytes: usize, max: usize) -> String {
+    format!(
+        "the message is too long: it has {bytes} bytes with its attributes, and may have \
+         at most {max} bytes"
+    )
 }
 
 /// A random message id.

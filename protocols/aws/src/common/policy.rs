@@ -30,7 +30,7 @@ const ACTIONS_MAX: usize = 7;
 /// If it is none, or says what is not enforced.
 pub(crate) fn check(text: &str) -> Result<(), Error> {
     let read = Policy::parse(text, Kind::Resource);
-    read.map(drop).map_err(|error| wrong(POLICY, &format!(" Reason: {error}.")))
+    read.map(drop).map_err(|error| wrong(POLICY, &format!("{error}.")))
 }
 
 /// Adds a permission to the policy of the queue `arn`, which may have none yet.

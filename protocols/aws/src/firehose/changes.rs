@@ -119,7 +119,8 @@ impl Change {
         if settings.get(&key).is_some() {
             let (name, account) = (&key.name, self.shared.accounts.of(&key.vhost));
             let text = format!("Firehose {name} under accountId {account} already exists");
-            return Err(Error::new(Code::RESOURCE_IN_USE, text));
+            let why = format!("delivery stream '{name}' already exists");
+            return Err(Error::new(Code::RESOURCE_IN_USE, text).explained(why));
         }
         if settings.starting_at(key_of(&key.vhost, "")).count() >= STREAMS_MAX {
             let text = format!("An account can have {STREAMS_MAX} delivery streams.");

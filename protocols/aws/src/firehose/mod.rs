@@ -118,12 +118,13 @@ fn not_found(account: &str, name: &str) -> Error {
         Code::ResourceNotFound,
         format!("Firehose {name} under account {account} not found."),
     )
+    .explained(format!("delivery stream '{name}' does not exist"))
 }
 
 /// An error of Firehose in the terms of the management API.
 fn command_error(error: Error) -> CommandError {
-    let why = error.message.into_owned();
-    match error.code {
+    let (code, why) = (error.code, error.into_explanation());
+    match code {
         Code::ResourceNotFound => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
         Code::ServiceUnavailable => CommandError::NotLeader,

@@ -22,7 +22,7 @@ pub(super) const CUSTOMER_KEY: &str = "CUSTOMER_MANAGED_CMK";
 /// The name of a delivery stream.
 pub(super) fn name<'v>(fields: Fields<'v, '_>, member: &str) -> Result<Option<&'v str>, Error> {
     match validate::text(fields, member, 1..=64)? {
-        Some(name) if !is_name(name) => Err(mismatch(name, member, "[a-zA-Z0-9_.-]+")),
+        Some(name) if !is_name(name) => Err(validate::wrong_name(name, member)),
         name => Ok(name),
     }
 }
@@ -47,7 +47,10 @@ fn arn<'v>(
         ["arn", _, own, _, _, rest] if own == service && rest.starts_with(resource) => {
             Ok(Some(text))
         }
-        _ => Err(mismatch(text, member, &format!(r"arn:.*:{service}:.*:\d{{12}}:{resource}.+"))),
+        _ => Err(mismatch(text, member, &format!(r"arn:.*:{service}:.*:\d{{12}}:{resource}.+"))
+            .explained(format!(
+                "{member} must have the form arn:aws:{service}:REGION:ACCOUNT:{resource}NAME"
+            ))),
     }
 }
 
@@ -116,7 +119,11 @@ fn check_tag(text: &str, member: &str, is_key: bool) -> Result<(), Error> {
         return Ok(());
     }
     let start = if is_key { "^(?!aws:)" } else { "^" };
-    Err(mismatch(text, member, &format!(r"{start}[\p{{L}}\p{{Z}}\p{{N}}_.:\/=+\-@%]*$")))
+    let pattern = format!(r"{start}[\p{{L}}\p{{Z}}\p{{N}}_.:\/=+\-@%]*$");
+    Err(mismatch(text, member, &pattern).explained(format!(
+        "'{text}' cannot be in a tag: use letters, digits, spaces and _.:/=+-@%, and no key that \
+         begins with aws:"
+    )))
 }
 
 /// Checks all tags of a delivery stream.

@@ -244,7 +244,7 @@ fn read<'e, T: Deserialize<'e>>(entry: &'e Value) -> Result<T, CommandError> {
 }
 
 fn refused(error: Error) -> CommandError {
-    CommandError::Invalid(error.message.into_owned())
+    CommandError::Invalid(error.into_explanation())
 }
 
 /// What a broker without streams would not import of the sections of Kinesis.

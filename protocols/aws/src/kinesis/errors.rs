@@ -16,16 +16,19 @@ pub(crate) fn no_stream(account: &str, stream: &str) -> Error {
         Code::ResourceNotFound,
         format!("Stream {stream} under account {account} not found."),
     )
+    .explained(format!("data stream '{stream}' does not exist"))
 }
 
 pub(crate) fn no_shard(account: &str, stream: &str, shard: &str) -> Error {
     let text = format!("Shard {shard} in stream {stream} under account {account} does not exist");
     Error::new(Code::ResourceNotFound, text)
+        .explained(format!("data stream '{stream}' has no shard {shard}"))
 }
 
 pub(crate) fn no_consumer(account: &str, stream: &str, consumer: &str) -> Error {
     let text = format!("Consumer {consumer} under stream {stream}, account {account} not found.");
     Error::new(Code::ResourceNotFound, text)
+        .explained(format!("data stream '{stream}' has no consumer '{consumer}'"))
 }
 
 /// What the broker has refused. Puts and reads report a limit as exceeded throughput instead.

@@ -69,7 +69,8 @@ pub(super) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     match store_new(call, &account, name, count, &attributes).await {
         Err(CommandError::Locked(_)) if lookup::load(call, &account, name).await?.is_some() => {
             let text = format!("Stream {name} under account {} already exists.", account.id);
-            Err(Error::new(Code::RESOURCE_IN_USE, text))
+            Err(Error::new(Code::RESOURCE_IN_USE, text)
+                .explained(format!("data stream '{name}' already exists")))
         }
         stored => stored.map(|()| call.answer(0)).map_err(refusal),
     }
@@ -95,7 +96,10 @@ fn read_new(fields: Fields<'_, '_>, now_ms: u64) -> Result<(usize, Attributes), 
     let count = match (count, on_demand) {
         (None, true) => ON_DEMAND_SHARDS,
         (Some(count), false) => count as usize,
-        (Some(_), true) => return Err(invalid("ShardCount cannot be set in ON_DEMAND mode.")),
+        (Some(_), true) => {
+            return Err(invalid("ShardCount cannot be set in ON_DEMAND mode.")
+                .explained("an on-demand data stream takes no number of shards"));
+        }
         (None, false) => return Err(invalid("ShardCount is required in PROVISIONED mode.")),
     };
     check_shard_limit(count).map(|()| (count, attributes))

@@ -16,7 +16,10 @@ use crate::common::value::Fields;
 /// Refuses a policy that is malformed, or says what is not enforced.
 pub(super) fn check(text: &str) -> Result<(), Error> {
     let read = Policy::parse(text, Kind::Resource);
-    read.map(drop).map_err(|error| invalid(format!("Policy validation error: {error}.")))
+    read.map(drop).map_err(|error| {
+        invalid(format!("Policy validation error: {error}."))
+            .explained(format!("the resource policy is invalid: {error}"))
+    })
 }
 
 /// As at AWS, no policy lets another account change a policy.

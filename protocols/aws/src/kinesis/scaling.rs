@@ -19,7 +19,9 @@ fn begin<'n>(call: &Call<'_>, named: &'n Named) -> Result<Reshard<'n>, Error> {
         let text = format!(
             "Request is invalid. {named} is in On-Demand mode. Change that with UpdateStreamMode."
         );
-        return Err(Error::new(Code::ValidationError, text));
+        return Err(Error::new(Code::ValidationError, text).explained(
+            "the shards of an on-demand data stream cannot be changed; make it provisioned first",
+        ));
     }
     Ok(Reshard::new(&named.stream.name, &named.stream.routes.map, call.env().now_ms()))
 }
@@ -32,7 +34,7 @@ fn open_shard<'n>(named: &'n Named, id: &str) -> Result<(usize, &'n RangeInclusi
             "Shard {id} in stream {} under account {} has already been merged or split, and thus is \
              not eligible for merging or splitting.",
             named.stream.name, named.account.id
-        )));
+        )).explained(format!("{id} is closed: it was already split or merged")));
     }
     Ok((all.partition_point(|other| other.number < shard.number), &shard.range))
 }
@@ -52,6 +54,8 @@ pub(super) async fn split(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
              greater than one plus the shard's StartingHashKey {first} and less than the shard's \
              EndingHashKey {last}.",
             edit.named.stream.name, edit.named.account.id
+        )).explained(format!(
+            "the hash key must be above {} and below {last} to split {id}", first.saturating_add(1)
         )));
     }
     reshard.split(at, cut);
@@ -71,6 +75,9 @@ pub(super) async fn merge(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
             "Shards {id} and {other_id} in stream {} under account {} are not an adjacent pair of \
              shards eligible for merging.",
             edit.named.stream.name, edit.named.account.id
+        ))
+        .explained(format!(
+            "{id} and {other_id} cannot be merged: their hash keys are not adjacent"
         )));
     }
     reshard.merge(one, other);
@@ -92,6 +99,12 @@ pub(super) async fn scale(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         return Err(invalid(format!(
             "UpdateShardCount cannot scale {how} your current open shard count. Current open shard \
              count: {current}. Target shard count: {target}."
+        ))
+        .explained(format!(
+            "one step can at most halve or double the shards: choose from {} to {} open shards, \
+             not {target}",
+            current.div_ceil(2),
+            2 * current
         )));
     }
     check_shard_limit(target)?;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::arn::{Address, is_name};
 use super::errors::invalid;
-use crate::common::error::{Code, Error};
+use crate::common::error::{Code, Error, label};
 use crate::common::protocol::Names;
 use crate::common::value::Fields;
 
@@ -33,7 +33,7 @@ pub(crate) fn violation(value: Option<&dyn Display>, member: &str, constraint: &
 /// A required member that is not there.
 #[cold]
 pub(crate) fn missing(member: &str) -> Error {
-    described(" null", member, "not be null")
+    described(" null", member, "not be null").explained(format!("{} is required", label(member)))
 }
 
 fn described(value: &str, member: &str, constraint: &str) -> Error {
@@ -44,6 +44,7 @@ fn described(value: &str, member: &str, constraint: &str) -> Error {
         first.to_ascii_lowercase()
     );
     Error::new(Code::ValidationError, text)
+        .explained(format!("{} must {constraint}", label(member)))
 }
 
 /// Reads a member that must be there, as in `required(name, fields, "StreamName")`.
@@ -72,12 +73,15 @@ fn within<T: Copy + PartialOrd + Display>(
     actual: T,
     range: RangeInclusive<T>,
 ) -> Result<(), Error> {
-    let (relation, bound) = match range.into_inner() {
-        (min, _) if actual < min => ("greater", min),
-        (_, max) if actual > max => ("less", max),
+    let (relation, limit, bound) = match range.into_inner() {
+        (min, _) if actual < min => ("greater", "least", min),
+        (_, max) if actual > max => ("less", "most", max),
         _ => return Ok(()),
     };
-    Err(violation(value, member, &format!("have {what} {relation} than or equal to {bound}")))
+    let constraint = format!("have {what} {relation} than or equal to {bound}");
+    let verb = if what == "length" { "have a length of" } else { "be" };
+    let why = format!("{} must {verb} at {limit} {bound}, not {actual}", label(member));
+    Err(violation(value, member, &constraint).explained(why))
 }
 
 /// A text with so many characters.
@@ -133,7 +137,9 @@ pub(crate) fn among(
     values: &[&'static str],
 ) -> Result<&'static str, Error> {
     values.iter().copied().find(|known| *known == value).ok_or_else(|| {
-        violation(Some(&value), member, &format!("satisfy enum value set: [{}]", values.join(", ")))
+        let all = values.join(", ");
+        violation(Some(&value), member, &format!("satisfy enum value set: [{all}]"))
+            .explained(format!("{} must be one of {all}", label(member)))
     })
 }
 
@@ -150,12 +156,21 @@ pub(crate) fn one_of(
 #[cold]
 pub(crate) fn mismatch(value: &str, member: &str, pattern: &str) -> Error {
     violation(Some(&value), member, &format!("satisfy regular expression pattern: {pattern}"))
+        .explained(format!("{} must match the pattern {pattern}", label(member)))
+}
+
+/// A name with a character that Kinesis and Firehose do not allow.
+#[cold]
+pub(crate) fn wrong_name(name: &str, member: &str) -> Error {
+    let why =
+        format!("{} can have only letters, digits, dots, hyphens and underscores", label(member));
+    mismatch(name, member, "[a-zA-Z0-9_.-]+").explained(why)
 }
 
 /// The name of a stream or a consumer, or the id of a shard.
 pub(crate) fn name<'v>(fields: Fields<'v, '_>, member: &str) -> Result<Option<&'v str>, Error> {
     match text(fields, member, 1..=128)? {
-        Some(name) if !is_name(name) => Err(mismatch(name, member, "[a-zA-Z0-9_.-]+")),
+        Some(name) if !is_name(name) => Err(wrong_name(name, member)),
         name => Ok(name),
     }
 }
@@ -169,8 +184,10 @@ pub(crate) fn is_decimal(text: &str, digits_max: usize) -> bool {
 
 /// Reads a hash key.
 pub(crate) fn hash_key(value: &str, member: &str) -> Result<u128, Error> {
+    const RULE: &str =
+        "the hash key must be a whole number from 0 to 2^128 - 1, without leading zeros";
     if !is_decimal(value, 39) {
-        return Err(mismatch(value, member, r"^(0|([1-9]\d{0,38}))$"));
+        return Err(mismatch(value, member, r"^(0|([1-9]\d{0,38}))$").explained(RULE));
     }
     value.parse().map_err(|_| {
         let name = member.rsplit('.').next().unwrap_or(member);
@@ -179,6 +196,7 @@ pub(crate) fn hash_key(value: &str, member: &str) -> Result<u128, Error> {
         invalid(format!(
             "Invalid {name}. {name} must be in the range: [0, 2^128-1]. Specified value was {value}"
         ))
+        .explained(RULE)
     })
 }
 

@@ -15,7 +15,9 @@ use super::attributes::{Attributes, among_attributes, are_same};
 use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
-use super::{Changed, SnsOptions, delivery, ended, invalid, mobile, replay, routing};
+use super::{
+    Changed, SnsOptions, delivery, ended, invalid, mobile, replay, routing, wrong_endpoint,
+};
 use crate::common::encryption::{Origin, Warning};
 use crate::common::error::{Code, Error};
 use crate::common::queue::settings::{POLICY, is_fifo};
@@ -201,12 +203,15 @@ pub(super) fn validate_endpoint(
         Protocol::Sqs if is_fifo(endpoint) && !topic.is_fifo() && queue_of(endpoint).is_some() => {
             Err(invalid(
                 "Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics",
-            ))
+            )
+            .explained("a FIFO queue can subscribe only to a FIFO topic"))
         }
         Protocol::Sqs => routing::route(topic.account(), &topic.key.name, endpoint).map(drop),
-        _ if topic.is_fifo() => Err(invalid(format!("Invalid protocol type: {name}"))),
+        _ if topic.is_fifo() => Err(invalid(format!("Invalid protocol type: {name}"))
+            .explained(format!("a FIFO topic delivers only to queues, and not by {name}"))),
         Protocol::Http | Protocol::Https if !endpoint.starts_with(&format!("{name}://")) => {
-            Err(invalid("Endpoint must match the specified protocol"))
+            Err(invalid("Endpoint must match the specified protocol")
+                .explained(format!("the endpoint must begin with {name}://")))
         }
         Protocol::Http | Protocol::Https => {
             let checked = options.web_hooks.check_url(endpoint);
@@ -218,19 +223,25 @@ pub(super) fn validate_endpoint(
                     "aws.sns.mail.relay, or aws.sns.capture = true for development",
                 ));
             }
-            if is_mail_address(endpoint) { Ok(()) } else { Err(invalid("Email address")) }
+            if is_mail_address(endpoint) {
+                Ok(())
+            } else {
+                Err(invalid("Email address").explained("the endpoint must be an email address"))
+            }
         }
         Protocol::Sms | Protocol::Application => {
             mobile::validate(&options.mobile, topic, protocol, endpoint)
         }
         Protocol::Firehose => {
             let arn = firehose::Arn::parse(endpoint);
-            arn.map(drop).ok_or_else(|| invalid("Firehose endpoint ARN"))
+            arn.map(drop)
+                .ok_or_else(|| wrong_endpoint("Firehose", "the name or ARN of a delivery stream"))
         }
         Protocol::Lambda => {
             let lambda =
                 options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
-            let arn = FunctionArn::parse(endpoint).ok_or_else(|| invalid("Lambda endpoint ARN"))?;
+            let arn = FunctionArn::parse(endpoint)
+                .ok_or_else(|| wrong_endpoint("Lambda", "the ARN of a Lambda function"))?;
             let keys = "aws.sns.lambda.endpoint, or this function in aws.sns.lambda.emulators";
             lambda.reaches(arn).then_some(()).ok_or_else(|| missing(keys))
         }
@@ -459,6 +470,9 @@ impl Actor<'_> {
                     return Err(invalid(
                         "RedrivePolicy: must use a FIFO queue as DLQ for a FIFO Subscription to a \
                          FIFO Topic.",
+                    )
+                    .explained(
+                        "the dead-letter queue of a FIFO subscription must be a FIFO queue",
                     ));
                 }
                 // Dead letters are the topic's messages.

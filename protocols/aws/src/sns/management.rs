@@ -225,7 +225,8 @@ pub(super) fn pending<'a, T>(
 
 /// An error of SNS in the terms of the management API.
 pub(super) fn command_error(error: Error) -> CommandError {
-    let why = error.message.trim_start_matches(INVALID).trim_start_matches("Attributes Reason: ");
+    let why =
+        error.explanation().trim_start_matches(INVALID).trim_start_matches("Attributes Reason: ");
     let why = why.replacen(" Reason:", ":", 1);
     let error = error.for_sns();
     match error.code {

@@ -178,6 +178,11 @@ fn invalid(what: impl Display) -> Error {
     Error::new(Code::INVALID_PARAMETER, format!("{INVALID}{what}"))
 }
 
+/// An endpoint that is no ARN of `service`. It must be as `expected`.
+fn wrong_endpoint(service: &str, expected: &str) -> Error {
+    invalid(format!("{service} endpoint ARN")).explained(format!("the endpoint must be {expected}"))
+}
+
 /// A random UUID.
 fn new_id(env: &Environment) -> String {
     crate::common::head::uuid(&crate::common::message::message_id(env))

@@ -21,7 +21,7 @@ use crate::common::batch;
 use crate::common::call::Call;
 use crate::common::error::{Code, Error};
 use crate::common::head::{Field, uuid, write_field, write_variant};
-use crate::common::message::{Draft, Message, message_ids, sequence_number, visible};
+use crate::common::message::{Draft, Message, message_ids, sequence_number, too_long, visible};
 use crate::common::stats::add;
 use crate::common::throttle::retry_while_throttled;
 use crate::common::value::Fields;
@@ -52,7 +52,8 @@ impl<'v> Published<'v> {
     fn read_single(fields: Fields<'v, '_>, topic: &Topic) -> Result<Published<'v>, Error> {
         let message = Published::read(fields, topic)?;
         if message.bytes > topic.message_bytes_max() {
-            return Err(invalid("Message too long"));
+            let why = too_long(message.bytes, topic.message_bytes_max());
+            return Err(invalid("Message too long").explained(why));
         }
         Ok(message)
     }
@@ -92,10 +93,13 @@ pub(super) fn read_message<'v>(
     if subject.as_deref().is_some_and(|text| {
         !(1..=100).contains(&text.chars().count()) || text.contains(char::is_control)
     }) {
-        return Err(invalid("Subject"));
+        return Err(
+            invalid("Subject").explained("the subject must have 1 to 100 characters, on one line")
+        );
     }
     let message = Message {
-        body: body.ok_or_else(|| invalid("Empty message"))?,
+        body: body
+            .ok_or_else(|| invalid("Empty message").explained("the message body is required"))?,
         body_md5: None,
         attributes: attributes::read_of_notification(fields)?,
         group: visible(fields, "MessageGroupId")?,
@@ -107,23 +111,28 @@ pub(super) fn read_message<'v>(
 
 /// Checks the group and the deduplication id, and fills in the latter where the content gives it.
 fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
-    let why = match (topic.is_fifo(), &message.group, &message.deduplication_id) {
+    let (why, explanation) = match (topic.is_fifo(), &message.group, &message.deduplication_id) {
         (false, _, None) | (true, Some(_), Some(_)) => return Ok(()),
         (true, Some(_), None) if topic.get("ContentBasedDeduplication").is_some() => {
             message.identify_by_content();
             return Ok(());
         }
-        (true, None, _) => "The MessageGroupId parameter is required for FIFO topics",
-        (true, Some(_), None) => {
+        (true, None, _) => (
+            "The MessageGroupId parameter is required for FIFO topics",
+            "the message group ID is required for a FIFO topic",
+        ),
+        (true, Some(_), None) => (
             "The topic should either have ContentBasedDeduplication enabled or \
-             MessageDeduplicationId provided explicitly"
-        }
-        (false, _, Some(_)) => {
+             MessageDeduplicationId provided explicitly",
+            "the deduplication ID is required, unless the topic has content-based deduplication",
+        ),
+        (false, _, Some(_)) => (
             "MessageDeduplicationId Reason: The request includes MessageDeduplicationId parameter \
-             that is not valid for this topic type"
-        }
+             that is not valid for this topic type",
+            "a deduplication ID is only for FIFO topics",
+        ),
     };
-    Err(invalid(why))
+    Err(invalid(why).explained(explanation))
 }
 
 /// Leaves the `default` of a JSON structure in `body`, and returns the other texts by their keys. Those

@@ -10,7 +10,7 @@ use super::filter::SCOPE;
 use super::mark::{Mark, mix};
 use super::subscription::{FILTER_POLICY, Protocol, Subscription, queue_of};
 use super::topic::Topic;
-use super::{EXCHANGE, QUEUE_PREFIX, functions, invalid};
+use super::{EXCHANGE, QUEUE_PREFIX, functions, wrong_endpoint};
 use crate::common::access::Route;
 use crate::common::error::Error;
 use crate::common::head::parse_uuid;
@@ -28,7 +28,8 @@ pub(super) fn route<'r>(
     arn: &'r str,
 ) -> Result<Route<'r>, Error> {
     let queue = queue_of(arn).filter(|(_, name)| !is_service_queue(name));
-    let (queue_account, queue) = queue.ok_or_else(|| invalid("SQS endpoint ARN"))?;
+    let (queue_account, queue) =
+        queue.ok_or_else(|| wrong_endpoint("SQS", "the name or ARN of a queue"))?;
     let region = arn.split(':').nth(3).unwrap_or_default();
     Ok(Route { topic_account: account, topic, queue_account, queue, region })
 }

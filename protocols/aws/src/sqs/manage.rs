@@ -62,30 +62,45 @@ async fn given(
     let given = Given::read(is_fifo, fields.text_map(ATTRIBUTES, ("Name", "Value"))?)?;
     if let Some(Some(redrive)) = given.redrive()? {
         let text = given.get("RedrivePolicy").unwrap_or_default();
-        let refuse = |reason: &str| Err(Error::value(text, "RedrivePolicy", reason));
+        let refuse = |reason: &str, problem: &str| {
+            let why = format!("the dead-letter queue '{}' {problem}", redrive.queue);
+            Err(Error::value(text, "RedrivePolicy", reason).explained(why))
+        };
         if redrive.account != account.id {
-            return refuse("Dead-letter target owner should be same as the source.");
+            return refuse(
+                "Dead-letter target owner should be same as the source.",
+                "must be in the same virtual host",
+            );
         }
         let queues = &call.connection.shared.queues;
         let target = match queues.look(&account.client, &account.vhost, &redrive.queue).await {
             Ok(target) => target,
             Err(error) if error.code == Code::QueueDoesNotExist => {
-                return refuse("Dead letter target does not exist.");
+                return refuse(
+                    "Dead letter target does not exist.",
+                    "does not exist; create it first",
+                );
             }
             Err(error) => return Err(error),
         };
         if call.kinesis_stream_of(account, &target).await?.is_some() {
-            return refuse("Dead letter target does not exist.");
+            return refuse("Dead letter target does not exist.", "is a shard of a data stream");
         }
         call.authorize_dead_letters(account, &target).await?;
         if target.is_fifo != is_fifo {
+            let kind = if is_fifo { "FIFO" } else { "standard" };
+            let problem = format!("must be a {kind} queue, like this one");
             // The two periods are AWS' own.
-            return refuse("Dead-letter queue must be same type of queue as the source..");
+            return refuse(
+                "Dead-letter queue must be same type of queue as the source..",
+                &problem,
+            );
         }
         if !target.takes_dead_letters_of(&call.naming(account).arn(name)) {
             return refuse(
                 "The value for the dead-letter queue's RedriveAllowPolicy attribute prevents you \
                  from completing this request.",
+                "does not accept this queue as a source; change its redrive allow policy",
             );
         }
     }

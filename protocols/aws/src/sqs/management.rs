@@ -85,8 +85,8 @@ fn requests_fifo(settings: &SqsSettings) -> bool {
 }
 
 fn command_error(error: Error) -> CommandError {
-    let why = error.message.into_owned();
-    match error.code {
+    let (code, why) = (error.code, error.into_explanation());
+    match code {
         Code::QueueDoesNotExist => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
         Code::ServiceUnavailable | Code::InternalFailure => CommandError::Unavailable(why),
@@ -176,7 +176,7 @@ impl ManagedQueue {
 
     fn check_can_be_fifo(&self, arguments: &Table) -> Result<(), Error> {
         if !is_fifo(&self.0.name) {
-            return Err(wrong("FifoQueue", " Reason: The name of a FIFO queue must end in .fifo."));
+            return Err(wrong("FifoQueue", "The name of a FIFO queue must end in .fifo."));
         }
         if arguments.get("x-max-priority").is_some() {
             let text = "A name that ends in .fifo is that of a FIFO queue, which has no priorities. \

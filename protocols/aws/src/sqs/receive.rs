@@ -23,7 +23,7 @@ use crate::common::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_a
 use crate::common::body_md5::md5_of;
 use crate::common::call::{Account, Call};
 use crate::common::convert;
-use crate::common::error::{Code, Error};
+use crate::common::error::{Code, Error, label};
 use crate::common::head::{Field, Head, after_redrive, id_of_place, uuid};
 use crate::common::message::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
 use crate::common::protocol::{Names, Protocol};
@@ -110,7 +110,10 @@ fn number(
 ) -> Result<u32, Error> {
     let Some(given) = fields.number(name)? else { return Ok(default) };
     let number = u32::try_from(given).ok().filter(|number| (min..=max).contains(number));
-    number.ok_or_else(|| Error::value(&given.to_string(), name, reason))
+    number.ok_or_else(|| {
+        Error::value(&given.to_string(), name, reason)
+            .explained(format!("{} must be from {min} to {max}, not {given}", label(name)))
+    })
 }
 
 impl Request {

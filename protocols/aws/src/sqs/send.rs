@@ -16,7 +16,7 @@ use crate::common::call::Call;
 use crate::common::error::{Code, Error};
 use crate::common::head::{Field, write_field};
 use crate::common::message::{
-    Draft, Message, Receipt, message_id, message_ids, sequence_number, visible,
+    Draft, Message, Receipt, message_id, message_ids, sequence_number, too_long, visible,
 };
 use crate::common::queue::{Queue, refusal};
 use crate::common::stats::add;
@@ -55,33 +55,43 @@ impl<'v> Message<'v> {
         if !is_legal(&body) {
             let text = "Invalid characters found. Valid unicode characters are #x9 | #xA | #xD | \
                         #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF";
-            return Err(Error::new(Code::InvalidMessageContents, text).into());
+            return Err(Error::new(Code::InvalidMessageContents, text)
+                .explained("the message body has a control character that SQS does not allow")
+                .into());
         }
         let delay = fields.number("DelaySeconds")?;
         if let Some(delay) = delay
             && !(0..=900).contains(&delay)
         {
             let reason = "DelaySeconds must be >= 0 and <= 900.";
-            return Err(Error::value(&delay.to_string(), "DelaySeconds", reason).into());
+            let error = Error::value(&delay.to_string(), "DelaySeconds", reason);
+            return Err(error.explained("the delay must be from 0 to 900 seconds").into());
         }
         let delay = delay.and_then(|delay| u32::try_from(delay).ok());
         let group = visible(fields, "MessageGroupId")?;
         let deduplication_id = visible(fields, "MessageDeduplicationId")?;
         if queue.is_fifo {
             if let Some(delay @ 1..) = delay {
-                return Err(Error::value(&delay.to_string(), "DelaySeconds", NOT_FOR_TYPE).into());
+                let error = Error::value(&delay.to_string(), "DelaySeconds", NOT_FOR_TYPE);
+                return Err(error
+                    .explained("a FIFO queue has one delay for all its messages")
+                    .into());
             }
             if group.is_none() {
                 return Err(Refused::Whole(Error::missing("MessageGroupId")));
             }
             if deduplication_id.is_none() && !queue.by_content {
-                return Err(Refused::Whole(invalid(
+                let error = invalid(
                     "The queue should either have ContentBasedDeduplication enabled or \
                      MessageDeduplicationId provided explicitly",
-                )));
+                );
+                let why = "the deduplication ID is required, unless the queue has content-based \
+                           deduplication";
+                return Err(Refused::Whole(error.explained(why)));
             }
         } else if let Some(id) = &deduplication_id {
-            return Err(Error::value(id, "MessageDeduplicationId", NOT_FOR_TYPE).into());
+            let error = Error::value(id, "MessageDeduplicationId", NOT_FOR_TYPE);
+            return Err(error.explained("a deduplication ID is only for FIFO queues").into());
         }
         let mut message = Message {
             body,
@@ -177,7 +187,8 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
         let max = queue.message_bytes_max;
         return Err(invalid(format!(
             "One or more parameters are invalid. Reason: Message must be shorter than {max} bytes."
-        )));
+        ))
+        .explained(too_long(bytes, max)));
     }
     let mut outgoing = Outgoing::new(call, &queue, 1, bytes);
     outgoing.add(&message, message_id(call.env()));

@@ -109,7 +109,7 @@ def test_entries_by_hand_and_their_mistakes(broker, kinesis, name, tmp_path):
         "must cover every hash key": {"shards": gap, "shard_count": None},
         "unknown attribute `tag`": {"attributes": {"tag": {}}},
         "unknown attribute `polcy`": {"attributes": {"consumers": {"a": {"polcy": ""}}}},
-        "Policy validation error": {"attributes": {"policy": "{"}},
+        "the resource policy is invalid": {"attributes": {"policy": "{"}},
     }
     document = {"data_streams": [entry | change for change in mistakes.values()] + [entry]}
     left_out = api(broker, "POST", "definitions", document)[1]["left_out"]

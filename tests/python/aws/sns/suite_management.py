@@ -57,9 +57,9 @@ def test_a_publish_is_that_of_an_sns_client(broker, sqs, topic, hook):
     assert unwanted.take() == []
 
     for wrong, why in [
-        ({"message": ""}, "Empty message"),
-        ({"message": "a", "subject": "two\nlines"}, "Subject"),
-        ({"message": "a", "deduplication_id": "d"}, "not valid for this topic type"),
+        ({"message": ""}, "body is required"),
+        ({"message": "a", "subject": "two\nlines"}, "the subject"),
+        ({"message": "a", "deduplication_id": "d"}, "only for FIFO topics"),
         ({"message": "a", "protocol_messages": {"SQS": "b"}}, "'SQS' is not one of sqs"),
         ({"message": "a" * 300_000}, "too long"),
         ({"message": "a", "delay": 1}, "unknown field `delay`"),

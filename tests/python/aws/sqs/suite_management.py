@@ -88,8 +88,8 @@ def test_a_queue_is_created_with_attributes_tags_and_arguments(broker, sqs, name
 
 
 @pytest.mark.parametrize(("suffix", "body", "reason"), [
-    ("", {"attributes": {"VisibilityTimeout": 43_201}}, "parameter VisibilityTimeout"),
-    ("", {"attributes": {"Colour": "red"}}, "Unknown Attribute Colour"),
+    ("", {"attributes": {"VisibilityTimeout": 43_201}}, "VisibilityTimeout must be a whole number from 0 to 43200"),
+    ("", {"attributes": {"Colour": "red"}}, "no attribute 'Colour'"),
     ("", {"attributes": {"FifoQueue": True}}, "must end in .fifo"),
     ("", {"attributes": {"Policy": "{"}}, "Policy"),
     ("", {"attributes": {"RedrivePolicy": {"deadLetterTargetArn": "no", "maxReceiveCount": 1}}},
@@ -134,7 +134,7 @@ def test_a_fifo_name_of_another_protocol_is_reported_and_can_be_converted(broker
 def test_messages_are_sent_browsed_received_and_deleted(broker, sqs, name):
     name += ".fifo"
     put(broker, name, durable=True)
-    assert "MessageGroupId" in post(broker, name, "send", body="a").json["reason"]
+    assert "group ID is required" in post(broker, name, "send", body="a").json["reason"]
     assert "unknown field" in post(broker, name, "send", body="a", group="g").json["reason"]
     attributes = {"text": "é", "n": 7, "bytes": {"type": "Binary", "value": "AP8="}}
     large = "b" * 200_000

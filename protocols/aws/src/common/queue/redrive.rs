@@ -24,7 +24,7 @@ impl Redrive {
     pub(crate) fn read(text: &str) -> Result<Redrive, Error> {
         let invalid = |reason: &str| Error::value(text, REDRIVE, reason);
         let Ok(serde_json::Value::Object(fields)) = serde_json::from_str(text) else {
-            return Err(wrong(REDRIVE, " Reason: Redrive policy is not a valid JSON map."));
+            return Err(wrong(REDRIVE, "Redrive policy is not a valid JSON map."));
         };
         let field = |name: &str| {
             fields.get(name).ok_or_else(|| {
@@ -53,6 +53,7 @@ impl Redrive {
                 "Invalid value for maxReceiveCount: {count}, valid values are from 1 to 1000 both \
                  inclusive."
             ))
+            .explained(format!("the maximum receive count must be from 1 to 1000, not {count}"))
         })?;
         Ok(Redrive { arn: arn.to_owned(), queue, account: account.to_owned(), receives_max })
     }
@@ -88,7 +89,8 @@ impl RedriveAllow {
             (Some("byQueue"), Some(arns)) if (1..=10).contains(&arns.len()) => {
                 Ok(RedriveAllow::Queues(arns))
             }
-            (Some("byQueue"), _) => Err(invalid("sourceQueueArns must have 1 to 10 ARNs.")),
+            (Some("byQueue"), _) => Err(invalid("sourceQueueArns must have 1 to 10 ARNs.")
+                .explained("the redrive allow policy must name 1 to 10 source queues")),
             (Some("allowAll" | "denyAll"), Some(_)) => {
                 Err(invalid("sourceQueueArns goes with the redrivePermission byQueue only."))
             }

@@ -101,11 +101,18 @@ pub(crate) fn is_name(name: &str) -> bool {
 
 pub(crate) fn unknown(name: &str) -> Error {
     Error::new(Code::InvalidAttributeName, format!("Unknown Attribute {name}."))
+        .explained(format!("there is no attribute '{name}'"))
 }
 
 pub(crate) fn wrong(name: &str, reason: &str) -> Error {
-    let text = format!("Invalid value for the parameter {name}.{reason}");
-    Error::new(Code::InvalidAttributeValue, text)
+    let text = format!("Invalid value for the parameter {name}. Reason: {reason}");
+    Error::new(Code::InvalidAttributeValue, text).explained(format!("{name} is invalid: {reason}"))
+}
+
+/// SQS does not say which values are `allowed`.
+fn not_among(name: &str, allowed: &str) -> Error {
+    Error::new(Code::InvalidAttributeValue, format!("Invalid value for the parameter {name}."))
+        .explained(format!("{name} must be {allowed}"))
 }
 
 /// Attributes that a request sets, as they are kept.
@@ -134,11 +141,12 @@ impl Given {
                         Error::new(Code::InvalidAttributeName, text)
                     }
                     name => unknown(name),
-                });
+                }
+                .explained(format!("{name} is only for FIFO queues, whose names end in .fifo")));
             }
             let value = setting.canonical(&value)?;
             if setting.name == "FifoQueue" && value != "true" {
-                return Err(wrong("FifoQueue", " Reason: Modifying queue type is not supported."));
+                return Err(wrong("FifoQueue", "Modifying queue type is not supported."));
             }
             read.retain(|(known, _)| *known != setting.name);
             read.push((setting.name, value));
@@ -172,7 +180,7 @@ impl Given {
         if self.get(LIMIT) != Some("perMessageGroupId") || is_by_group {
             return Ok(());
         }
-        let reason = " Reason: To set FifoThroughputLimit to perMessageGroupId, the \
+        let reason = "To set FifoThroughputLimit to perMessageGroupId, the \
                       DeduplicationScope must be messageGroup.";
         Err(wrong(LIMIT, reason))
     }
@@ -262,18 +270,24 @@ impl Setting {
             Kind::Number(min, max) => {
                 let number = value.trim().parse::<i64>().ok();
                 let number = number.filter(|number| (min..=max).contains(number));
-                number.map(|number| number.to_string()).ok_or_else(|| wrong(name, ""))
+                let refusal = || not_among(name, &format!("a whole number from {min} to {max}"));
+                number.map(|number| number.to_string()).ok_or_else(refusal)
             }
             Kind::Flag => {
                 let value = value.trim().to_ascii_lowercase();
-                if ["true", "false"].contains(&&*value) { Ok(value) } else { Err(wrong(name, "")) }
+                if ["true", "false"].contains(&&*value) {
+                    Ok(value)
+                } else {
+                    Err(not_among(name, "true or false"))
+                }
             }
             Kind::Word(words) => {
                 let word = words.iter().find(|word| **word == value);
-                word.map(|word| (*word).to_owned()).ok_or_else(|| wrong(name, ""))
+                word.map(|word| (*word).to_owned())
+                    .ok_or_else(|| not_among(name, &words.join(" or ")))
             }
             Kind::Text if value.len() > TEXT_BYTES_MAX => {
-                let reason = format!(" Reason: It must be shorter than {TEXT_BYTES_MAX} bytes.");
+                let reason = format!("It must be shorter than {TEXT_BYTES_MAX} bytes.");
                 Err(wrong(name, &reason))
             }
             Kind::Text => match name {

@@ -93,7 +93,7 @@ function split(stream, shard) {
   ask({
     title: `Split shard ${shard.number}?`, action: 'Split shard', done: 'Shard split.',
     content: [el('p', {}, `The shard is closed, and two new shards take over its hash keys. ${CLOSING}`),
-      field('First hash key of the second shard', key, `Optional. Above ${shard.first_hash_key}, and at most ${shard.last_hash_key}.`)],
+      field('First hash key of the second shard', key, `Optional. Above ${BigInt(shard.first_hash_key) + 1n}, and below ${shard.last_hash_key}.`)],
     requests: () => [{ method: 'POST', path: `${dataStreamPath(stream)}/split`,
       body: /** @satisfies {Api.SplitShard} */ ({ shard: shard.name, hash_key: key.value.trim() || undefined }) }],
   })
