@@ -1,4 +1,4 @@
-// One data stream, or super stream: its findings and statistics, shards, consumers and settings.
+// One data stream, or super stream: its findings and statistics, shards, records, consumers and settings.
 
 import { el, link } from '../../dom.js'
 import { bytes, count, date, rate } from '../../format.js'
@@ -19,10 +19,12 @@ import { indented } from '../topics/topic-form.js'
 import { consumersTab } from './consumers.js'
 import { deleteDataStream, editDataStream, putRecord } from './dialogs.js'
 import { dataStreamPath, percent, retentionOf, shardName } from './model.js'
+import { recordsTab } from './records.js'
 import { allShards, shardsTab } from './shards.js'
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function dataStream({ names: [vhost, name] }) {
+  const puts = { changes: 0 }
   const page = objectPage({
     what: 'Data stream', path: dataStreamPath({ vhost, name }), back: ['All data streams', link('data-streams')],
     badges: (/** @type {Api.DataStreamDetails} */ now) => [now.arn !== null && badge('Data stream', 'info'), badge('Super stream')],
@@ -30,20 +32,21 @@ export function dataStream({ names: [vhost, name] }) {
       button('Delete', () => deleteDataStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete data stream',
         needs: [need('configure_exchange', { vhost, name })] }),
       button('Edit', () => editDataStream(latest()), { icon: 'edit', needs: [need('configure_exchange', { vhost, name })] }),
-      button('Put record', () => putRecord(latest()), { kind: 'primary', icon: 'send',
+      button('Put record', () => putRecord(latest(), () => { puts.changes += 1 }), { kind: 'primary', icon: 'send',
         needs: [need('write_exchange', { vhost, name })] }),
     ],
-    build: content,
+    build: (latest) => content(latest, puts),
   })
   return { title: name, description: vhost !== '/' && `Virtual host ${vhost}`, ...page }
 }
 
-/** @param {() => Api.DataStreamDetails} latest */
-function content(latest) {
+/** @param {() => Api.DataStreamDetails} latest @param {import('./records.js').Puts} puts */
+function content(latest, puts) {
   const { vhost, name } = latest()
   const [notices, numbers] = [slot(), stats()]
   const views = tabs([
     { name: 'shards', label: 'Shards', open: () => shardsTab(latest) },
+    { name: 'records', label: 'Records', open: () => recordsTab(latest(), puts) },
     { name: 'search', label: 'Search', open: () => searchTab('record', () => allShards(latest())) },
     { name: 'consumers', label: 'Consumers', open: () => consumersTab(latest) },
     { name: 'traffic', label: 'Kinesis traffic', open: () => trafficTab(latest) },

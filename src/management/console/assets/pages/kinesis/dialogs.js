@@ -96,8 +96,8 @@ export async function deleteDataStream(stream) {
   })
 }
 
-/** @param {Api.DataStreamDetails} stream */
-export function putRecord(stream) {
+/** @param {Api.DataStreamDetails} stream @param {() => void} onPut */
+export function putRecord(stream, onPut) {
   mustBeOfKinesis(stream)
   const key = el('input', { required: true, maxlength: 256, autofocus: true, autocapitalize: 'none', spellcheck: 'false' })
   const data = dataField()
@@ -108,6 +108,7 @@ export function putRecord(stream) {
       body: /** @satisfies {Api.PutKinesisRecord} */ ({ partition_key: key.value, data: data.input.value }) }],
     then: (/** @type {Api.KinesisRecordId[]} */ [{ shard }]) => {
       announce(`Record put into ${shardName(shard).toLowerCase()}.`)
+      onPut()
       refreshNow()
     },
   })

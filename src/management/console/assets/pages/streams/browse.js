@@ -16,20 +16,24 @@ const PAGE_SIZES = ['20', '100', '500']
 /** The last page. The API's `last` is only the last batch. */
 const NEWEST = 'newest'
 
-/** @param {Context} context @returns {import('../../ui/tabs.js').View} */
-export function messagesTab(context) {
+/**
+ * @param {Context} context
+ * @param {{ what?: 'message' | 'record', chooser?: HTMLElement }} [options] `chooser` selects a data stream's shard
+ * @returns {import('../../ui/tabs.js').View}
+ */
+export function messagesTab(context, { what = 'message', chooser } = {}) {
   let from = query().get('from') ?? NEWEST
   /** @type {Message[]} */
   let shown = []
   /** The value of `context.changes` that the rows are of. They stay still until something else is wanted. */
   let shownAt = -1
-  const position = positionFields('Start at', [[NEWEST, 'The newest messages'], ['first', 'The oldest message']], from,
+  const position = positionFields('Start at', [[NEWEST, `The newest ${what}s`], ['first', `The oldest ${what}`]], from,
     () => turn(position.value()))
   const size = select({ onchange: () => turn(from) }, PAGE_SIZES, query().get('size') ?? '')
   const form = el('form', { class: 'toolbar position-form', 'aria-label': 'Position', onsubmit: (/** @type {Event} */ event) => {
     event.preventDefault()
     turn(position.value())
-  } }, ...position.nodes, field('Page size', size), el('button', {}, 'Show messages'))
+  } }, chooser, ...position.nodes, field('Page size', size), el('button', {}, `Show ${what}s`))
   const rows = messageRows(() => turn(from))
   const summary = el('span', { class: 'muted' })
   const older = button('Older', () => turn(String(Math.max(context.latest().first_offset, shown[0].offset - Number(size.value)))))
@@ -48,14 +52,15 @@ export function messagesTab(context) {
   async function loadPage() {
     const [asked, { messages, next_offset: next }] = [context.changes, context.latest()]
     let empty = messages === 0
-      ? emptyState({ icon: 'inbox', title: 'The stream is empty', text: 'Messages stay here until retention removes them.' })
-      : emptyState({ icon: 'search', title: 'No messages at or after this position' })
+      ? emptyState({ icon: 'inbox', title: `The ${chooser ? 'shard' : 'stream'} is empty`,
+        text: `It keeps ${what}s until retention removes them.` })
+      : emptyState({ icon: 'search', title: `No ${what}s at or after this position` })
     const start = from === NEWEST ? String(Math.max(0, next - Number(size.value))) : from
     const found = await loadMessages(context, { from: start, limit: size.value }).catch((error) => {
       // Any other error may pass, so the page tries again.
       if (![400, 403, 404].includes(error.status)) throw error
       empty = el('div', { role: 'alert' }, emptyState({ icon: error.status === 403 ? 'lock' : 'warning',
-        title: 'The messages cannot be shown', text: error.message }))
+        title: `The ${what}s cannot be shown`, text: error.message }))
       return null
     })
     // A late answer must not stand for a later request.
