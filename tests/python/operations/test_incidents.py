@@ -23,6 +23,11 @@ def cli(isthmus: Broker, tmp_path: Path) -> Cli:
     return Cli(isthmus, tmp_path)
 
 
+def take(broker: Broker, queue: str, mode: str = "ack_requeue_false") -> list[str]:
+    request = {"count": 10, "ackmode": mode, "encoding": "auto"}
+    return [one["payload"] for one in api(broker, "POST", f"queues/%2F/{queue}/get", request)[1]]
+
+
 def test_a_paused_queue_delivers_to_no_protocol(isthmus, cli, name) -> None:
     fill(isthmus, name, 0)
     with connect(isthmus) as connection, Stomp(isthmus.ports["stomp"]) as stomp:
@@ -31,7 +36,11 @@ def test_a_paused_queue_delivers_to_no_protocol(isthmus, cli, name) -> None:
         fill(isthmus, name, 3)
         assert connection.channel().basic_get(name)[0] is None and stomp.reads_nothing()
         assert api(isthmus, "POST", f"queues/%2F/{name}/receive", {})[1]["messages"] == []
+        assert take(isthmus, name) == [] and "is paused" in cli(f"get {name} --take")
+        assert take(isthmus, name, "ack_requeue_true") == ["0000", "0001", "0002"]
         assert cli.json(f"queues list --filter {name}")[0]["state"] == "paused"
+        nodes = api(isthmus, "GET", f"flow/%2F?focus=queue:{name}")[1]["nodes"]
+        assert [node["state"] for node in nodes if node["kind"] == "queue"] == ["paused"]
         found = api(isthmus, "GET", f"findings?name={name}")[1]["findings"]
         assert [finding["kind"] for finding in found] == ["queue_paused"]
         assert "paused" not in json.dumps(api(isthmus, "GET", "definitions/%2F")[1]["queues"])
@@ -41,6 +50,47 @@ def test_a_paused_queue_delivers_to_no_protocol(isthmus, cli, name) -> None:
         assert [stomp.read("MESSAGE").body for _ in range(2)] == [b"0000", b"0002"]
     said = cli(f"audit-log list --filter {name}")
     assert all(text in said for text in ("paused queue", "deleted 1 message of", "resumed queue"))
+
+
+def test_the_api_takes_no_more_than_the_delivery_rate(isthmus, cli, name) -> None:
+    fill(isthmus, name, 5)
+    cli(f"policies create {name} ^{name}$ delivery-rate=0.01 delivery-burst=2")
+    taken = eventually(lambda: take(isthmus, name))
+    assert taken + take(isthmus, name) in (["0000"], ["0000", "0001"])
+
+
+def test_the_preview_of_a_move_counts_what_fits(isthmus, name) -> None:
+    fill(isthmus, name, 5)
+    api(isthmus, "PUT", f"queues/%2F/{name}.to", {"durable": True, "arguments": {"x-max-length": 2}})
+    move = {"do": "move", "to": f"{name}.to", "all": True, "dry_run": True}
+    preview = api(isthmus, "POST", f"queues/%2F/{name}/messages/act", move)[1]
+    assert (preview["messages"], preview["left"][0]["messages"]) == (2, 3)
+
+
+def test_the_search_finds_the_trash_for_those_who_may_list_it(isthmus, cli, name) -> None:
+    fill(isthmus, name, 2)
+    cli(f"queues delete {name}")
+    [group] = cli.json(f"search {name}")["groups"]
+    assert (group["kind"], group["items"][0]["detail"]) == ("trash", "deleted, 2 messages")
+    api(isthmus, "PUT", f"users/{name}", {"password": "secret", "tags": "monitoring"})
+    assert ask(isthmus, "GET", f"search?q={name}", user=f"{name}:secret").json["groups"] == []
+
+
+def test_a_found_message_is_loaded_by_its_sequence(isthmus, name) -> None:
+    body = f"{name} {'x' * 10_000}"
+    fill(isthmus, f"{name}.other", 3)
+    with connect(isthmus) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare(name, durable=True, arguments={"x-max-priority": 5})
+        channel.basic_publish("", name, body)
+        channel.basic_get(name)
+        channel.basic_publish("", name, "urgent", pika.BasicProperties(priority=5))
+        search = f"message-search/%2F?queue={name}"
+        [found] = api(isthmus, "GET", f"{search}&text=%20{name}%20x%0A")[1]["matches"]
+        search += f"&sequence={found['message']['sequence']}&truncate=20000"
+        [found] = api(isthmus, "GET", search)[1]["matches"]
+    assert (found["state"], found["message"]["payload"]) == ("unacknowledged", body)
 
 
 @pytest.mark.heavy

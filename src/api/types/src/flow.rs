@@ -56,7 +56,7 @@ pub struct FlowNode {
     /// The protocol at a bridge's other end; null if that end is local.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote: Option<Option<String>>,
-    /// The state of a bridge or delivery stream.
+    /// The state of a bridge or delivery stream, or `paused` for a paused queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// The destination of a delivery stream.

@@ -37,6 +37,7 @@ pub enum SearchKind {
     AccessKey,
     Vhost,
     Policy,
+    Trash,
 }
 
 /// An object that a search has found.

@@ -10,6 +10,7 @@ use isthmus_api::messages::{
     FetchedMessage, GetMessages, MessageContent, MessagePage, PayloadEncoding, PublishMessage,
     PublishOutcome,
 };
+use isthmus_api::queues::Queue;
 use serde_json::{Value, json};
 
 use super::objects::{headers, texts};
@@ -122,6 +123,10 @@ pub(super) fn get(broker: &Broker, args: &GetArgs) -> Result<(), ManageError> {
             truncate: None,
         };
         let messages = broker.post_for::<Vec<FetchedMessage>>(&format!("{path}/get"), &request)?;
+        if messages.is_empty() && !broker.json && broker.get::<Queue>(&path)?.state == "paused" {
+            say("the queue is paused; run `isthmus queues resume` to take its messages");
+            return Ok(());
+        }
         print(broker, &messages.json, messages.iter().map(|message| &message.content));
     } else {
         // As much of each body as one response may have.

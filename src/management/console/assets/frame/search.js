@@ -38,6 +38,7 @@ const KINDS = {
   vhost: ['Virtual hosts', 'vhost', (m) => link('vhosts', m.name)],
   policy: ['Policies', 'policy', (m) => filtered('policies',
     { tab: m.operator ? 'operator' : 'policies', name: m.name })],
+  trash: ['Trash', 'trash', (m) => filtered('queues/trash', { name: m.name })],
 }
 
 /** @param {string} text @returns {Promise<{ groups: Group[], problem?: string }>} */

@@ -1,14 +1,14 @@
 // On-call tasks in the web console: find a message, pause a queue, preview and undo a change, and run unattended.
 
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
 import amqplib from 'amqplib'
 
-import { MARKUP, PORTS, api, checkPage, open, session } from '../console.js'
+import { MARKUP, PORTS, api, checkPage, messages, open, session } from '../console.js'
 
 const ui = session()
 const press = (name, within = ui.page) => within.getByRole('button', { name, exact: true }).first().click()
@@ -32,19 +32,52 @@ async function filled(t, queue, bodies) {
 }
 
 test('task: find a message that a consumer holds', async (t) => {
-  const channel = await filled(t, 'orders', [`order 4711 ${MARKUP}`, 'order 4712'])
+  const body = `order 4711 ${MARKUP} ${'item '.repeat(40_000)}`
+  const channel = await filled(t, 'orders', [body, 'order 4712'])
   await channel.prefetch(1)
   await new Promise((resolve) => channel.consume('orders', resolve, { consumerTag: 'worker-1' }))
   await open(ui.page, 'queues')
   await ui.page.getByRole('link', { name: 'Find messages' }).click()
-  await ui.page.getByLabel('ID, header or text').fill('4711')
+  await ui.page.getByLabel('ID, header or text').fill(' 4711\t')
   await press('Search')
   await sees('1 match among 2 messages')
   await ui.page.locator('tbody tr', { hasText: /worker-1.*Unacknowledged/ }).waitFor()
   await checkPage(ui.page)
   await press('View')
   await ui.dialog.getByText(MARKUP).first().waitFor()
+  const [file] = await Promise.all([ui.page.waitForEvent('download'), press('Download')])
+  assert.ok(readFileSync(await file.path(), 'utf8') === body, 'the download has the whole body')
   await ui.page.keyboard.press('Escape')
+
+  await ui.page.locator('tbody').getByRole('link', { name: 'orders' }).click()
+  await ui.page.getByRole('tab', { name: 'Messages' }).waitFor()
+  await ui.page.goBack()
+  await sees('1 match among 2 messages')
+
+  await ui.page.getByLabel('Selector').fill('region =')
+  await press('Search')
+  await sees('selector:')
+  assert.equal(await ui.page.getByText('Searching…').count(), 0)
+  assert.match(messages.splice(0).join(), /^[^,]*status of 400[^,]*$/)
+})
+
+test('a message shows its publisher’s headers, and a move counts what fits', async (t) => {
+  const channel = await filled(t, 'returns', ['one', 'two'])
+  await channel.assertQueue('returns.few', { maxLength: 1 })
+  channel.sendToQueue('returns', Buffer.from('three'), { headers: { 'x-delivery-count': 7 } })
+  await channel.waitForConfirms()
+  await open(ui.page, 'queues/%2F/returns?tab=messages')
+  await press('three')
+  await ui.dialog.getByText('x-delivery-count').waitFor()
+  await press('Publish again')
+  await sees('Not copied: headers.x-delivery-count')
+  await submit('Cancel')
+  await ui.page.getByLabel('Select all on this page').check()
+  await press('Move')
+  await input('Destination queue').fill('returns.few')
+  await sees('1 message to returns.few')
+  await sees(/2 messages for returns.few skipped: .* would be full/)
+  await submit('Cancel')
 })
 
 test('task: see why messages are parked, and redrive them', async (t) => {
@@ -73,6 +106,11 @@ test('task: pause a queue and resume it', async (t) => {
   await ui.page.locator('.page-title .badge', { hasText: 'Paused' }).waitFor()
   assert.equal(await channel.get('payments'), false)
   await checkPage(ui.page)
+  await open(ui.page, 'flow?focus=queue:payments')
+  await sees('Paused · 1 message')
+  await open(ui.page, 'queues/%2F/payments?tab=messages&mode=poll')
+  await press('Poll for messages')
+  await sees('The queue is paused, so it delivers no messages.')
   await press('Resume')
   await submit('Resume')
   assert.equal(String((await channel.get('payments')).content), 'one')
@@ -107,7 +145,9 @@ test('task: undo the deletion of a queue', async (t) => {
   await input('Type “refunds” to confirm').fill('refunds')
   await checkPage(ui.page)
   await submit('Delete')
-  await ui.page.getByRole('link', { name: 'Trash' }).click()
+  await ui.page.getByRole('link', { name: 'Trash' }).waitFor()
+  await ui.page.getByRole('combobox', { name: 'Search' }).fill('refunds')
+  await ui.page.getByRole('group', { name: 'Trash' }).getByRole('option').click()
   await ui.page.locator('tbody tr', { hasText: /refunds.*deleted.*2/ }).waitFor()
   await checkPage(ui.page)
   await press('Restore refunds')

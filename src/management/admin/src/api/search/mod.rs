@@ -20,7 +20,8 @@ use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 use crate::resources::connections::{self, with_roster};
 use crate::resources::{
-    bridges, exchanges, firehose, kinesis, mqtt, policies, queues, sessions, sns, users, vhosts,
+    bridges, exchanges, firehose, kinesis, mqtt, policies, queues, sessions, sns, trash, users,
+    vhosts,
 };
 
 /// Matches of each kind that are returned by default.
@@ -92,6 +93,7 @@ pub(super) async fn search(
     let turn = Arc::new(Arc::clone(&api.searching).lock_owned().await);
     let sources = Arc::new(sources(&api, &caller, wanted).await?);
     let readable = sns::search::readable_topics(&caller, &sources).await?;
+    let trashed = trash::search::items(&api, &caller).await?;
 
     let (of_clients, held, sees) =
         (Arc::clone(&sources), Arc::clone(&turn), sessions::sees(&caller));
@@ -122,6 +124,7 @@ pub(super) async fn search(
             users::search::access_keys(&sources),
             vhosts::search::find(&sources),
             policies::search::find(&sources),
+            trash::search::find(&sources, &trashed),
         ];
         groups.retain(|group| !group.items.is_empty());
         groups.sort_by_key(|group| group.items[0].rank);

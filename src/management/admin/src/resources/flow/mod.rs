@@ -13,7 +13,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use isthmus_api::flow::FlowMap;
 use isthmus_broker::Leader;
-use isthmus_model::{AttachMode, IdMap, QueueId, SessionId};
+use isthmus_model::{AttachMode, IdMap, IdSet, QueueId, SessionId};
 use serde::Deserialize;
 
 use self::builder::{Builder, DeadLetterTarget, Facts};
@@ -96,7 +96,7 @@ async fn gather(api: &Api, caller: &Caller, vhost: Arc<str>) -> Result<Facts, Ap
         all.map(|queue| (queue.id, (Arc::clone(&queue.def), messages(queue.id)))).collect()
     })
     .await?;
-    let dead_letters = dead_letter_targets(api, queues.keys().copied().collect()).await?;
+    let (dead_letters, paused) = queue_states(api, queues.keys().copied().collect()).await?;
     Ok(Facts {
         consumers: consumers(api, &vhost).await?,
         visible_vhosts: vhosts::seen_by(caller, api).await?,
@@ -106,14 +106,16 @@ async fn gather(api: &Api, caller: &Caller, vhost: Arc<str>) -> Result<Facts, Ap
         view,
         queues,
         dead_letters,
+        paused,
     })
 }
 
-async fn dead_letter_targets(
+/// Where these queues send their dead letters, and which of them are paused.
+async fn queue_states(
     api: &Api,
     ids: Vec<QueueId>,
-) -> Result<Vec<DeadLetterTarget>, ApiError> {
-    let mut all = Vec::new();
+) -> Result<(Vec<DeadLetterTarget>, IdSet<QueueId>), ApiError> {
+    let (mut targets, mut paused) = (Vec::new(), IdSet::default());
     for slice in ids.chunks(SLICE).map(<[_]>::to_vec) {
         let look = move |leader: &Leader<'_>| {
             let target = |queue| {
@@ -122,12 +124,16 @@ async fn dead_letter_targets(
                 let key = options.dead_letter_routing_key.clone();
                 Some(DeadLetterTarget { queue, exchange, key })
             };
-            slice.into_iter().filter_map(target).collect::<Vec<_>>()
+            let backlogs = leader.dispatcher().backlogs_of(leader.ledger(), &slice);
+            let paused = backlogs.into_iter().filter(|(_, it)| it.is_paused).map(|(id, _)| id);
+            (Vec::from_iter(slice.into_iter().filter_map(target)), Vec::from_iter(paused))
         };
-        all.extend(api.inspect(look).await?);
+        let found = api.inspect(look).await?;
+        targets.extend(found.0);
+        paused.extend(found.1);
         tokio::task::yield_now().await;
     }
-    Ok(all)
+    Ok((targets, paused))
 }
 
 /// The queue and the session of each consumer.

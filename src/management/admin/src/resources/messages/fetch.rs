@@ -1,11 +1,12 @@
 //! Getting messages of a queue over HTTP, as RabbitMQ's API does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use isthmus_api::messages::{FetchedMessage, GetMessages, MessageContent, MessageProperties};
-use isthmus_broker::Message;
+use isthmus_broker::{Message, Receive};
 use isthmus_contract::AttachMode;
 use isthmus_model::{
     Annotations, CommandError, Death, EncodingId, Encodings, Outcome, Properties, RecordFlags,
@@ -26,6 +27,9 @@ const BYTES_MAX: u64 = 32 << 20;
 
 /// What a message counts beside its body: about what the rest of it takes.
 const MESSAGE_BYTES: u64 = 1024;
+
+/// Messages that are taken in one step.
+const TAKEN_AT_ONCE: u32 = 1000;
 
 /// What becomes of the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +73,7 @@ fn is_always_base64(request: &GetMessages) -> Result<bool, ApiError> {
 }
 
 /// Gets up to `count` messages. If they are to be requeued they are only looked at: they keep their
-/// place, and are not marked as delivered before.
+/// place, and are not marked as delivered before. Otherwise they are taken as by `basic.get`.
 pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
@@ -90,22 +94,40 @@ pub(super) async fn post(
     if body.count == 0 {
         return Ok(Json(Vec::new()));
     }
-    let mode = if ack == AckMode::Stay { AttachMode::Browse } else { AttachMode::Consume };
-    let all = Search::new(Arc::default(), None, std::iter::once(0..u64::MAX).collect());
-    let mut found = client.look(&queue, mode, body.count, SharedFilter(Arc::new(all))).await?;
+    let mut browser = None;
+    if ack == AckMode::Stay {
+        let all = Search::new(Arc::default(), None, std::iter::once(0..u64::MAX).collect());
+        let filter = SharedFilter(Arc::new(all));
+        browser = Some(client.look(&queue, AttachMode::Browse, body.count, filter).await?);
+    }
     let encodings = api.broker()?.encodings();
     let (mut shown, mut settled, mut bytes) = (Vec::new(), Vec::new(), 0);
-    // One at a time: the broker sends no more than an outbox holds until these are read.
-    while bytes < BYTES_MAX
-        && let Some(message) = found.next_if_any().await.map_err(CommandError::from)?
-    {
-        bytes += message.body().len() as u64 + MESSAGE_BYTES;
-        shown.push(FetchedMessage {
-            content: show(&message, encodings, base64, body.truncate),
-            message_count: status.ready.saturating_sub(shown.len() as u64 + 1),
-        });
-        if let AckMode::Settle(outcome) = ack {
-            settled.push(message.settled(outcome));
+    // In steps: the broker sends no more than an outbox holds until these are read.
+    while bytes < BYTES_MAX && shown.len() < body.count as usize {
+        let messages = match &mut browser {
+            Some(browser) => {
+                Vec::from_iter(browser.next_if_any().await.map_err(CommandError::from)?)
+            }
+            // Unlike a look, this obeys the queue's pause, delivery rate and order by key.
+            None => {
+                let max = (body.count - shown.len() as u32).min(TAKEN_AT_ONCE);
+                let now =
+                    Receive { max, wait: Duration::ZERO, mode: AttachMode::Consume, lease: None };
+                client.receive(&queue, now).await?
+            }
+        };
+        if messages.is_empty() {
+            break;
+        }
+        for message in messages {
+            bytes += message.body().len() as u64 + MESSAGE_BYTES;
+            shown.push(FetchedMessage {
+                content: show(&message, encodings, base64, body.truncate),
+                message_count: status.ready.saturating_sub(shown.len() as u64 + 1),
+            });
+            if let AckMode::Settle(outcome) = ack {
+                settled.push(message.settled(outcome));
+            }
         }
     }
     if !settled.is_empty() {

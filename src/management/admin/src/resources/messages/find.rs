@@ -1,5 +1,6 @@
 //! Searches the queues of a virtual host for messages in any state, in the order of their names.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,11 +8,11 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use isthmus_api::message_search::{FoundMessage, MessageHolder, MessageSearchPage, MessageState};
 use isthmus_broker::{Client, QueueEntry, Unrestricted, Whereabouts};
-use isthmus_model::{CommandError, SharedFilter, now_ms};
+use isthmus_model::{CommandError, Sequence, SharedFilter, now_ms};
 use serde::Deserialize;
 
 use super::browse::{page_size, shown};
-use super::scan::{Conditions, Place, Search, TIME_MAX};
+use super::scan::{Conditions, Place, Search, TIME_MAX, ranges};
 use crate::api::caller::{Caller, Tag};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState};
@@ -30,6 +31,8 @@ pub(super) struct FindQuery {
     /// Only queues whose name contains it.
     #[serde(default)]
     queue: String,
+    /// Only this message of the queue whose whole name is `queue`.
+    sequence: Option<Sequence>,
     /// `PLACE:QUEUE`, with an empty place for the start of the queue.
     #[serde(default)]
     after: String,
@@ -40,9 +43,38 @@ pub(super) struct FindQuery {
 struct Finder<'a> {
     api: &'a Api,
     conditions: Arc<Conditions>,
+    within: Vec<Range<Sequence>>,
     limit: usize,
     truncate: u32,
     page: MessageSearchPage,
+}
+
+impl FindQuery {
+    fn conditions(&self, api: &Api) -> Result<Conditions, ApiError> {
+        // An ID that was copied from a log often has spaces around it.
+        let (selector, text) = (self.selector.as_deref(), self.text.as_deref().map(str::trim));
+        let mut conditions = Conditions::new(selector, text, api.broker()?.encodings())?;
+        conditions.is_text_anywhere = true;
+        let why = match self.sequence {
+            None if conditions.are_none() => "give a `text` or a `selector` to search for",
+            Some(_) if self.queue.is_empty() => "`sequence` needs the name of a `queue`",
+            _ => return Ok(conditions),
+        };
+        Err(ApiError::Invalid(why.to_owned()))
+    }
+
+    /// Whether the queue with a name is searched.
+    fn covers(&self) -> impl Fn(&str) -> bool + use<> {
+        let whole = self.sequence.map(|_| self.queue.clone());
+        let part = self.queue.trim().to_lowercase();
+        move |name| {
+            whole.as_ref().map_or_else(|| name.to_lowercase().contains(&part), |it| it == name)
+        }
+    }
+
+    fn within(&self) -> Vec<Range<Sequence>> {
+        self.sequence.map_or_else(|| std::iter::once(0..u64::MAX).collect(), |it| ranges(vec![it]))
+    }
 }
 
 pub(super) async fn get(
@@ -53,12 +85,7 @@ pub(super) async fn get(
 ) -> Result<Json<MessageSearchPage>, ApiError> {
     let client = caller.browsing_client(&api, &vhost).await?;
     let (limit, truncate) = page_size(query.limit, query.truncate)?;
-    let (selector, text) = (query.selector.as_deref(), query.text.as_deref());
-    let mut conditions = Conditions::new(selector, text, api.broker()?.encodings())?;
-    conditions.is_text_anywhere = true;
-    if conditions.are_none() {
-        return Err(ApiError::Invalid("give a `text` or a `selector` to search for".to_owned()));
-    }
+    let conditions = query.conditions(&api)?;
     let (place, first) = query.after.split_once(':').unwrap_or((&query.after, ""));
     let place = (!place.is_empty()).then(|| place.parse::<Place>()).transpose()?;
     // Delayed messages are not routed yet, so no queue's permission covers them.
@@ -66,19 +93,21 @@ pub(super) async fn get(
         true => Some(api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?),
         false => None,
     };
-    let (topology, part) = (api.view().await?.topology, query.queue.to_lowercase());
+    let (topology, covers) = (api.view().await?.topology, query.covers());
     let searched = vhost.clone();
     let queues = spawn_blocking(move || {
         let all = pace::each(topology.queues_with_holding(&searched).unwrap_or_default());
-        Vec::from_iter(all.filter(|it| it.def.name.to_lowercase().contains(&part)).cloned())
+        Vec::from_iter(all.filter(|it| covers(&it.def.name)).cloned())
     })
     .await?;
 
     let queues_done = queues.partition_point(|queue| *queue.def.name < *first);
     let page = MessageSearchPage { queues_done, queues_total: queues.len(), ..Default::default() };
     let (conditions, limit) = (Arc::new(conditions), limit as usize);
-    let (mut finder, began) =
-        (Finder { api: &api, conditions, limit, truncate, page }, Instant::now());
+    let (mut finder, began) = (
+        Finder { api: &api, conditions, within: query.within(), limit, truncate, page },
+        Instant::now(),
+    );
     for slice in queues[queues_done..].chunks(SLICE) {
         let ids = Vec::from_iter(slice.iter().map(|queue| queue.id));
         let states = api.inspect(move |leader| {
@@ -124,8 +153,8 @@ impl Finder<'_> {
         from: Option<Place>,
     ) -> Result<Option<Place>, ApiError> {
         let (broker, room) = (self.api.broker()?, self.limit - self.page.matches.len());
-        let everywhere = std::iter::once(0..u64::MAX).collect();
-        let search = Arc::new(Search::new(Arc::clone(&self.conditions), from, everywhere).paced());
+        let search =
+            Arc::new(Search::new(Arc::clone(&self.conditions), from, self.within.clone()).paced());
         let filter = SharedFilter(Arc::<Search>::clone(&search));
         let mut found = match client.search(&queue.def.name, filter).await {
             Ok(found) => found,

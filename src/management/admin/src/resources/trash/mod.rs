@@ -8,6 +8,7 @@ mod record;
 mod restore;
 mod routes;
 mod rule;
+pub(crate) mod search;
 mod subjects;
 
 use std::collections::BTreeSet;

@@ -43,6 +43,9 @@ export function lookOf(node, vhost) {
     case 'topic':
       return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
     case 'queue': {
+      if (node.state === 'paused') {
+        return { title: name, detail: `Paused · ${backlog || 'empty'}`, icon: 'pause', tone: 'warning', href: link('queues', vhost, name) }
+      }
       const [, exchange, peer] = LINK_BUFFER.exec(name) ?? []
       if (peer) {
         const what = exchange === '(replies)' ? 'Replies' : `Link of ${exchange}`

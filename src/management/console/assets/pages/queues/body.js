@@ -1,8 +1,12 @@
 // Message bodies in a readable form, chosen by their content and not by their content type.
 
 import { el } from '../../dom.js'
+import { bytes } from '../../format.js'
 
 /** @typedef {Pick<Api.BrowsedMessage, 'payload' | 'payload_encoding' | 'payload_bytes' | 'decoded'>} Payload */
+
+/** The most that is loaded of a body. */
+export const WHOLE_BYTES = 16 * 1024 * 1024
 
 const HEX_COLUMNS = 16
 /** Without a limit, the indentation of nested arrays grows quadratically. */
@@ -30,6 +34,13 @@ export function download(content, name) {
 
 /** Whether more is in the queue than was sent. @param {Payload} message */
 export const isCut = (message) => bytesOf(message).length < message.payload_bytes
+
+/** A part of a body must not pass for all of it. @template {Payload} T @param {T} message */
+export function mustBeWhole(message) {
+  if (!isCut(message)) return message
+  throw new Error(`The body has ${bytes(message.payload_bytes)}, and the console loads at most ${bytes(WHOLE_BYTES)}. ` +
+    'Use a messaging client for it.')
+}
 
 /**
  * A body as text, and what it is.
@@ -94,11 +105,11 @@ export function indentedJson(text) {
 /** @param {number} byte */
 const hexOf = (byte) => byte.toString(16).padStart(2, '0')
 
-/** Offsets, bytes, and printable characters. @param {Uint8Array} bytes */
-function hex(bytes) {
+/** Offsets, bytes, and printable characters. @param {Uint8Array} body */
+function hex(body) {
   const lines = []
-  for (let at = 0; at < bytes.length; at += HEX_COLUMNS) {
-    const row = [...bytes.slice(at, at + HEX_COLUMNS)]
+  for (let at = 0; at < body.length; at += HEX_COLUMNS) {
+    const row = [...body.slice(at, at + HEX_COLUMNS)]
     const characters = row.map((byte) => byte > 31 && byte < 127 ? String.fromCharCode(byte) : '·')
     lines.push(`${at.toString(16).padStart(6, '0')}  ${
       row.map(hexOf).join(' ').padEnd(HEX_COLUMNS * 3)} ${characters.join('')}`)

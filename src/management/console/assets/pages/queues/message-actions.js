@@ -9,9 +9,12 @@ import { actions, button } from '../../ui/button.js'
 import { ask } from '../../ui/dialog.js'
 import { picker } from '../../ui/form.js'
 import { follow, skipped } from '../../ui/jobs.js'
-import { download } from './body.js'
+import { download, mustBeWhole } from './body.js'
 import { loadMessage, sourceName } from './message.js'
 import { pathOf } from './model.js'
+
+/** Each preview reads the queue, so it waits for a pause in typing. */
+const TYPING_MS = 400
 
 /**
  * Which messages, in the fields of the API.
@@ -39,9 +42,19 @@ export function messageActions(queue, which, onChange) {
   function transfer(action) {
     const selected = which()
     const to = picker('Destination queue', () => `${path`queues/${queue.vhost}`}?without=internal`, { isRequired: true })
-    ask({ title: `${action} messages`, action, ...job,
-      content: [preview(target, { do: 'delete', ...selected }), to.node],
-      requests: () => [{ method: 'POST', path: target, body: { do: action.toLowerCase(), to: to.value(), ...selected } }] })
+    /** @returns {Api.ActOnMessages} */
+    const body = () => ({ do: action === 'Move' ? 'move' : 'copy', to: to.value(), ...selected })
+    const selection = preview(target, { do: 'delete', ...selected })
+    const shown = el('div', {}, selection)
+    /** @type {number | undefined} */
+    let typing
+    to.input.addEventListener('input', () => {
+      clearTimeout(typing)
+      // Only the destination tells how many messages fit.
+      typing = setTimeout(() => fill(shown, to.value() ? preview(target, body()) : selection), TYPING_MS)
+    })
+    ask({ title: `${action} messages`, action, ...job, content: [to.node, shown],
+      requests: () => [{ method: 'POST', path: target, body: body() }] })
   }
 
   function remove() {
@@ -58,7 +71,7 @@ export function messageActions(queue, which, onChange) {
     const { sequences } = which()
     if (!sequences) throw new Error('Select individual messages to download them.')
     const lines = []
-    for (const sequence of sequences) lines.push(stringifyJson(await loadMessage(queue, sequence)))
+    for (const sequence of sequences) lines.push(stringifyJson(mustBeWhole(await loadMessage(queue, sequence))))
     download(`${lines.join('\n')}\n`, `${queue.name}.jsonl`)
   }
 

@@ -10,16 +10,16 @@ import { notice, properties } from '../../ui/card.js'
 import { codeBlock } from '../../ui/copy.js'
 import { inform } from '../../ui/dialog.js'
 import { segments } from '../../ui/list.js'
-import { bytesOf, download, isCut, readable } from './body.js'
+import { WHOLE_BYTES, bytesOf, download, isCut, mustBeWhole, readable } from './body.js'
 import { pathOf } from './model.js'
-import { BROKER_HEADERS, publish } from './publish.js'
+import { publish } from './publish.js'
 import { republishWarning } from './republish.js'
 
 /** @typedef {import('./body.js').Payload} Payload */
 /** @typedef {Api.BrowsedMessage & Partial<Pick<Api.StreamMessage, 'offset' | 'appended_at'>>} Message */
 
-/** The most that is loaded of a body. */
-export const WHOLE_BYTES = 16 * 1024 * 1024
+/** The broker writes these for a dead letter. The dialog shows them as its history. */
+const DEATH_HEADERS = /^x-(death|(first|last)-death-(exchange|queue|reason))$/
 
 /** @type {Record<string, string>} */
 const REASONS = { rejected: 'Rejected', expired: 'Expired', maxlen: 'Maximum length exceeded',
@@ -62,7 +62,7 @@ export async function loadMessage(queue, sequence, decodes = false) {
  * @param {() => Promise<Api.BrowsedMessage>} [loadWhole]
  */
 export function showMessage(queue, message, onSent, loadWhole = () => loadMessage(queue, message.sequence, true)) {
-  const whole = async () => isCut(message) ? loadWhole() : message
+  const whole = async () => isCut(message) ? mustBeWhole(await loadWhole()) : message
   const number = message.offset ?? message.sequence
   const again = button('Publish again', async () => {
     // A toast would be behind this dialog.
@@ -70,8 +70,8 @@ export function showMessage(queue, message, onSent, loadWhole = () => loadMessag
     const { payload: body, payload_encoding: encoding, properties, exchange, routing_key: routingKey } = await whole()
     publish(queue.vhost, { body, encoding, properties, exchange, routingKey, warning: republishWarning(message) }, onSent)
   }, { icon: 'send', needs: [need('write_exchange', { vhost: queue.vhost })] })
-  const headers = Object.entries(message.properties.headers ?? {}).filter(
-    ([name]) => !BROKER_HEADERS.test(name) && !(name === 'MessageDeduplicationId' && message.deduplication_id))
+  const headers = Object.entries(message.properties.headers ?? {}).filter(([name]) =>
+    !(message.deaths.length > 0 && DEATH_HEADERS.test(name)) && !(name === 'MessageDeduplicationId' && message.deduplication_id))
   const dialog = inform({ title: `Message ${'offset' in message ? 'at offset ' : ''}${number}`, isWide: true, content: [
     bodyView(message, `message-${number}`, loadWhole),
     properties(details(message)).node,
@@ -120,9 +120,9 @@ export const namedValues = (title, all) => all.length > 0 &&
 /**
  * @param {Payload} first
  * @param {string} fileName
- * @param {() => Promise<Payload>} [loadWhole] gets more of a body that is cut
+ * @param {() => Promise<Payload>} loadWhole gets more of a body that is cut
  */
-export function bodyView(first, fileName, loadWhole = async () => first) {
+export function bodyView(first, fileName, loadWhole) {
   let shown = first
   let isOriginal = false
   const visible = () => isOriginal ? shown : shown.decoded ?? shown
@@ -144,7 +144,7 @@ export function bodyView(first, fileName, loadWhole = async () => first) {
     }
   }
   const more = button('Show all', () => withWhole(), { kind: 'quiet' })
-  const save = button('Download', () => withWhole(() => download(bytesOf(visible()), fileName)), { kind: 'quiet', icon: 'download' })
+  const save = button('Download', () => withWhole(() => download(bytesOf(mustBeWhole(visible())), fileName)), { kind: 'quiet', icon: 'download' })
 
   function show() {
     const [body, decoded] = [visible(), isOriginal ? null : shown.decoded]

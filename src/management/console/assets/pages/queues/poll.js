@@ -78,7 +78,9 @@ export function poller(context) {
         /** @satisfies {Api.ReceiveSqsMessages} */ (
           { count: Number(most.value), visibility_timeout: seconds, wait_seconds: WAIT_SECONDS }))
       for (const one of messages) received.set(one.message_id, { ...one, visibleAt: Date.now() + seconds * 1_000 })
-      announce(messages.length > 0 ? `Received ${counted(messages.length, 'message')}.` : 'No messages are available.')
+      if (messages.length > 0) announce(`Received ${counted(messages.length, 'message')}.`)
+      else if (context.latest().state !== 'paused') announce('No messages are available.')
+      else fill(error, notice('warning', 'The queue is paused, so it delivers no messages. Resume it, or use Browse.'))
       show()
       refreshNow()
     } catch (failure) {
@@ -108,8 +110,9 @@ function deleteMessages(context, all, then) {
 /** @param {Received} message */
 function showReceived(message) {
   const { group_id: group, deduplication_id: id, sequence_number: number } = message
+  const body = payloadOf(message.body)
   inform({ title: 'Message', isWide: true, content: [
-    bodyView(payloadOf(message.body), message.message_id),
+    bodyView(body, message.message_id, async () => body),
     properties([['SQS message ID', el('code', {}, message.message_id)], ['Sent', date(message.sent_at ?? 0)],
       ['Sender', message.sender], ['Receive count', count(message.receive_count ?? 0)],
       group !== null && ['Message group ID', group], id !== null && ['Deduplication ID', id],

@@ -20,12 +20,15 @@ const CHANGES = {
 }
 
 /** A warning that names the values, if any change. @param {Api.BrowsedMessage} message */
-export function republishWarning({ lossy_values: lossy = [], properties, protocol, group_id }) {
+export function republishWarning({ lossy_values: lossy = [], properties, protocol, group_id, deaths }) {
   const sent = lossy.filter(({ name }) => !BROKER_HEADERS.test(name.replace(/^headers\./, '')))
   const headers = Object.entries(properties.headers ?? {})
   const inputs = [...Object.keys(TEXTS).map((name) => [name, properties[/** @type {keyof typeof TEXTS} */ (name)]]),
     ...headers.map(([name, value]) => [`headers.${name}`, value])]
-  const dropped = { user_id: properties.user_id, expiration: properties.expiration, group_id }
+  const dropped = { user_id: properties.user_id, expiration: properties.expiration, group_id,
+    // A dead letter's history is not its publisher's.
+    ...Object.fromEntries(headers.filter(([name]) => BROKER_HEADERS.test(name) && !(deaths.length > 0 && name.includes('death')))
+      .map(([name, value]) => [`headers.${name}`, value])) }
   /** @param {string} change @param {unknown[]} names */
   const line = (change, names) => names.length > 0 && `${change}: ${names.join(', ')}`
   const lines = [

@@ -16,7 +16,8 @@ import { icon } from '../../ui/icons.js'
 export function textCondition(name, label, shape, placeholder = label) {
   const input = el('input', { type: 'search', value: query().get(name) ?? '', 'aria-label': label, placeholder,
     autocapitalize: 'none', spellcheck: 'false' })
-  return { name, node: el('div', { class: 'filter' }, icon(shape), input), value: () => input.value }
+  // An ID that was copied from a log often has spaces around it.
+  return { name, node: el('div', { class: 'filter' }, icon(shape), input), value: () => input.value.trim() }
 }
 
 /** @param {() => void} onSearch @param {Condition[]} [more] besides text and selector */

@@ -8,7 +8,7 @@ import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { follow } from '../../ui/jobs.js'
-import { table } from '../../ui/table.js'
+import { localList } from '../../ui/list.js'
 import { announce } from '../../ui/toast.js'
 import { may } from '../../user.js'
 
@@ -22,8 +22,9 @@ const OPERATIONS = { purge: 'purged', delete: 'deleted', limit: 'cut off by a li
 
 /** @returns {import('../../routes.js').Page} */
 export function trash() {
-  const items = table({
-    caption: 'Trash', hasHeading: false,
+  const items = localList({
+    what: 'items', sort: 'timestamp', isReverse: true,
+    load: () => may('administrator') ? /** @type {Promise<Api.TrashItem[]>} */ (get('trash')) : [],
     key: (/** @type {Api.TrashItem} */ item) => `${item.id} ${item.messages}`,
     columns: [
       { label: 'Name', text: (item) => item.queue,
@@ -45,7 +46,7 @@ export function trash() {
   })
   return { title: 'Trash', content: [items.node],
     description: 'The messages of what was purged, deleted or cut off by a limit. They are deleted early if disk space is low.',
-    refresh: async () => items.update(may('administrator') ? await get('trash') : []) }
+    refresh: items.refresh }
 }
 
 /** @param {Api.TrashItem} item */

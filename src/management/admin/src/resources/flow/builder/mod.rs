@@ -10,7 +10,7 @@ use isthmus_broker::Stop;
 use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_model::federation::{self, FEDERATION, MESH};
 use isthmus_model::{
-    BindingDef, Destination, ExchangeKind, IdMap, QueueDef, QueueId, SessionId, SettingKey,
+    BindingDef, Destination, ExchangeKind, IdMap, IdSet, QueueDef, QueueId, SessionId, SettingKey,
     SettingKind, Table, Value,
 };
 
@@ -43,6 +43,7 @@ pub(super) struct Facts {
     pub(super) queues: IdMap<QueueId, (Arc<QueueDef>, u64)>,
     pub(super) consumers: Vec<(Arc<str>, SessionId)>,
     pub(super) dead_letters: Vec<DeadLetterTarget>,
+    pub(super) paused: IdSet<QueueId>,
     /// A bridge of another virtual host is shown only to those who see that one.
     pub(super) visible_vhosts: Vec<Arc<str>>,
     pub(super) sns: Option<Arc<dyn TopicSource>>,
@@ -151,8 +152,10 @@ impl<'a> Builder<'a> {
 
     fn plain_queue(&mut self, id: QueueId, name: &str) -> usize {
         let count = self.consumers.get(&id).map_or(0, Vec::len) as u64;
+        let is_paused = self.facts.paused.contains(&id);
         self.graph.node(format!("queue:{name}"), || FlowNode {
             count,
+            state: is_paused.then(|| "paused".to_owned()),
             ..FlowNode::new(Kind::Queue, QUEUES, name)
         })
     }
