@@ -39,14 +39,16 @@ impl Document {
         }
         json_size::check(text.as_bytes(), json_size::IMPORT_MAX).map_err(invalid)?;
         match serde_json::from_str(&text) {
-            Ok(Value::Object(mut document)) => {
-                restore_objects(&mut document);
-                let conversions = convert_document(&mut document);
-                Ok(Document(document, conversions))
-            }
+            Ok(Value::Object(fields)) => Ok(Document::converted(fields)),
             Ok(_) => Err(invalid("the document must be a JSON object".to_owned())),
             Err(error) => Err(invalid(format!("the document is not valid JSON: {error}"))),
         }
+    }
+
+    pub(crate) fn converted(mut fields: Map<String, Value>) -> Document {
+        restore_objects(&mut fields);
+        let conversions = convert_document(&mut fields);
+        Document(fields, conversions)
     }
 
     /// The objects of a section; empty if it is missing or not a list.

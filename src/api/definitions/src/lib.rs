@@ -54,6 +54,7 @@ mod policy_refusal;
 mod preview;
 mod redirections;
 mod restore;
+mod sources;
 mod unknown_fields;
 mod unsupported;
 
@@ -68,6 +69,7 @@ pub use links::{FILE_USER, Links};
 pub use ownership::{acts_as, owned_by};
 pub use plan::Plan;
 pub use preview::preview;
+pub use sources::{Sources, Variables};
 pub use unsupported::paused_kind;
 
 /// The prefix of names that only the broker gives.

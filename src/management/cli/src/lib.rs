@@ -15,6 +15,7 @@ mod conditions;
 mod confirm;
 mod contexts;
 mod data_streams;
+mod definition_files;
 mod definitions;
 mod delivery_streams;
 mod demo;
