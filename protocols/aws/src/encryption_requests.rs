@@ -54,32 +54,21 @@ impl Endpoint {
         Box::pin(EncryptionRequests::collect(&self.0))
     }
 
-    /// Checks the attributes of a queue that an import of definitions is about to declare. An
-    /// existing queue passes, because it keeps its own.
-    #[inline(never)]
-    pub fn check_imported_queue<'a>(
-        &'a self,
-        vhost: &'a Arc<str>,
-        name: &'a Arc<str>,
-        attributes: &'a Table,
-    ) -> BoxFuture<'a, Result<(), CommandError>> {
-        Box::pin(async move {
-            let (shared, key) = (&self.0, requested_key(attributes));
-            if key.is_none() || shared.broker.all_nodes_encrypt() {
-                return Ok(());
-            }
-            let queue = (Arc::clone(vhost), Arc::clone(name));
-            let exists = shared.broker.inspect(move |leader| {
-                leader.dispatcher().topology().queue(&queue.0, &queue.1).is_ok()
-            });
-            if !exists.await.ok_or(CommandError::NotLeader)? {
-                let checked =
-                    shared.check_encryption(None, key, Origin::Import, Code::InvalidAttributeValue);
-                let warning =
-                    checked.map_err(|error| CommandError::Invalid(error.message.into()))?;
-                warning.log(&crate::common::address::arn(REGION, &shared.accounts.of(vhost), name));
-            }
-            Ok(())
-        })
+    /// Checks the encryption that an import of definitions is about to request for a queue.
+    ///
+    /// # Errors
+    /// If encryption is required, and a node does not encrypt.
+    pub fn check_imported_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        attributes: &Table,
+    ) -> Result<(), CommandError> {
+        let (shared, key) = (&self.0, requested_key(attributes));
+        let checked =
+            shared.check_encryption(None, key, Origin::Import, Code::InvalidAttributeValue);
+        let warning = checked.map_err(|error| CommandError::Invalid(error.message.into()))?;
+        warning.log(&crate::common::address::arn(REGION, &shared.accounts.of(vhost), name));
+        Ok(())
     }
 }

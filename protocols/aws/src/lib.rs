@@ -15,6 +15,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
 
 mod common;
+mod definitions;
 mod encryption_requests;
 mod endpoint;
 mod firehose;
@@ -32,7 +33,7 @@ mod test_mode;
 pub use common::address::is_account;
 pub use common::connection::ANY_KEY;
 pub use common::convert::{AwsEncoding, KinesisEncoding};
-pub use common::error::ImportErrors;
+pub use common::error::{ImportErrors, Previews};
 pub use common::keys::{AccessKey, AccessKeys, HandleKeys};
 pub use common::shared::{KinesisOptions, Options, TestMode};
 pub use common::stats::Stats;
@@ -48,4 +49,5 @@ pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
 };
 pub use sns::{SnsOptions, compile_filter_policy, preview_definitions};
+pub use sqs::definitions::preview_queue_definition;
 pub use test_mode::health::ScriptState;

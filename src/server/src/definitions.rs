@@ -243,7 +243,9 @@ pub(crate) fn left_out(
     config: &Config,
 ) -> Result<Vec<LeftOut>, isthmus_definitions::Error> {
     let check_aws = |sections: &_| aws::preview(config, sections);
+    let queues = aws::preview_queues(&document);
     let mut left_out = preview(document, &config.amqp.default_vhost, &check_aws)?;
+    left_out.extend(queues);
     left_out.retain(|one| paused_kind(one).is_none());
     Ok(left_out)
 }

@@ -13,6 +13,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("sqs", &["common", "sns"]),
 ];
 const MAY_USE_EVERYTHING: &[&str] = &[
+    "definitions",
     "encryption_requests",
     "endpoint",
     "fuzzing",

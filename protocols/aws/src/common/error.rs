@@ -7,6 +7,9 @@ use isthmus_model::CommandError;
 /// For two sections of definitions: the index of each entry that was not imported, and why.
 pub type ImportErrors = [Vec<(usize, CommandError)>; 2];
 
+/// What an import would make of each entry of a section.
+pub type Previews = Vec<Result<isthmus_api::aws::PreviewedEntry, CommandError>>;
+
 /// The least time after which a client is to try again, in milliseconds.
 const RETRY_AFTER_MS: u32 = 1_000;
 

@@ -25,6 +25,7 @@ pub(crate) mod cbor;
 pub(crate) mod connection;
 pub(crate) mod convert;
 pub(crate) mod cors;
+pub(crate) mod creator;
 pub(crate) mod encryption;
 pub(crate) mod error;
 pub(crate) mod events;

@@ -216,7 +216,7 @@ pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
 }
 
 /// The tags among the attributes of a queue.
-fn tags_among(attributes: &Table) -> Tags {
+pub(crate) fn tags_among(attributes: &Table) -> Tags {
     let tag = |(name, value): &(String, Value)| {
         Some((name.strip_prefix(TAG_PREFIX)?.to_owned(), value.as_str()?.to_owned()))
     };

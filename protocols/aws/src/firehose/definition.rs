@@ -6,13 +6,14 @@ use isthmus_broker::Environment;
 use isthmus_broker::FIREHOSE_OFFSET_PREFIX;
 use isthmus_firehose::Destination;
 use isthmus_iam::Tags;
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use isthmus_model::{Creator, SettingKey, SettingKind, Table, Value};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::invalid;
 use crate::common::access::Subscriber;
 use crate::common::address::is_account;
+use crate::common::creator;
 use crate::common::encryption::SERVICE_KEY;
 use crate::common::error::{Code, Error};
 use crate::common::keys::AccessKeys;
@@ -30,6 +31,9 @@ pub(super) struct Definition {
     pub(super) id: String,
     pub(super) region: String,
     pub(super) created_ms: u64,
+    /// See [`crate::common::creator`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    creator: Option<String>,
     /// When the destination was last updated.
     pub(super) updated_ms: Option<u64>,
     /// Grows with each update of the destination.
@@ -72,6 +76,7 @@ impl Definition {
             id: format!("{:032x}", u128::from_be_bytes(env.random())),
             region: region.to_owned(),
             created_ms: env.now_ms(),
+            creator: None,
             updated_ms: None,
             version: 1,
             source: None,
@@ -81,6 +86,14 @@ impl Definition {
             destination: String::new(),
             sealed: None,
         }
+    }
+
+    pub(super) fn creator(&self) -> Creator {
+        creator::from_name(self.creator.as_deref())
+    }
+
+    pub(super) fn set_creator(&mut self, creator: Creator) {
+        self.creator = creator::name(creator).map(str::to_owned);
     }
 
     pub(super) fn source_stream(&self) -> Option<&str> {

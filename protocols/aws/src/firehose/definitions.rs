@@ -1,15 +1,16 @@
 //! The sections `table_schemas` and `delivery_streams` of definitions.
 //!
 //! An export has asterisks instead of a destination's secret. An import needs the secret there, unless
-//! the delivery stream exists and keeps its own.
+//! the delivery stream exists with the same address, and keeps its own.
 
 use std::sync::Arc;
 
+use isthmus_api::aws::PreviewedEntry;
 use isthmus_api::firehose::StoredTableSchema;
 use isthmus_broker::Author;
-use isthmus_firehose::{Destination, Sinks};
+use isthmus_firehose::Destination;
 use isthmus_iam::Tags;
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, Creator, SettingKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,7 +21,8 @@ use super::changes::Change;
 use super::definition::{Definition, Encryption, Source, is_name, key_of};
 use super::{FirehoseOptions, command_error, invalid, parameters, schemas};
 use crate::common::access::{Subscriber, SubscriberDefinition};
-use crate::common::error::Error;
+use crate::common::creator;
+use crate::common::error::{Error, Previews};
 use crate::common::shared::Shared;
 
 /// The entries of the two sections.
@@ -31,7 +33,7 @@ pub type FirehoseErrors = [Vec<(usize, CommandError)>; 2];
 
 const DEFAULT_REGION: &str = "us-east-1";
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SchemaEntry {
     vhost: String,
@@ -68,38 +70,74 @@ struct SourceEntry {
     owner: Option<SubscriberDefinition>,
 }
 
+fn stream_entry(shared: &Shared, key: &SettingKey, def: &Definition) -> Value {
+    let Definition { region, source, throughput_hint, encryption, tags, .. } = def.clone();
+    let source = source.map(|Source { stream, region, role_arn, owner }| SourceEntry {
+        stream,
+        region: Some(region),
+        role_arn,
+        owner: owner.export(shared),
+    });
+    json!(StreamEntry {
+        vhost: key.vhost.to_string(),
+        name: key.name.to_string(),
+        region: Some(region),
+        source,
+        throughput_hint,
+        encryption,
+        tags,
+        destination: serde_json::from_str(&def.destination).unwrap_or_default(),
+    })
+}
+
 pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> FirehoseSections {
-    let entry = |stream: Arc<DeliveryStream>| {
-        let Definition { region, source, throughput_hint, encryption, tags, .. } =
-            stream.def.clone();
-        let source = source.map(|Source { stream, region, role_arn, owner }| SourceEntry {
-            stream,
-            region: Some(region),
-            role_arn,
-            owner: owner.export(shared),
-        });
-        json!(StreamEntry {
-            vhost: stream.key.vhost.to_string(),
-            name: stream.key.name.to_string(),
-            region: Some(region),
-            source,
-            throughput_hint,
-            encryption,
-            tags,
-            destination: serde_json::from_str(&stream.def.destination).unwrap_or_default(),
-        })
-    };
     let all = shared.firehose().catalog.all().into_iter();
     let wanted = all.filter(|stream| vhost.is_none_or(|vhost| *stream.key.vhost == *vhost));
     let schema = |StoredTableSchema { vhost, database, table, columns, .. }| {
-        json!({
-            "vhost": vhost,
-            "database": database,
-            "table": table,
-            "columns": columns,
-        })
+        json!(SchemaEntry { vhost, database, table, columns: json!(columns) })
     };
-    [schemas::list(shared, vhost).into_iter().map(schema).collect(), wanted.map(entry).collect()]
+    [
+        schemas::list(shared, vhost).into_iter().map(schema).collect(),
+        wanted.map(|stream| stream_entry(shared, &stream.key, &stream.def)).collect(),
+    ]
+}
+
+/// What an import would make of each entry.
+pub(crate) fn preview(shared: &Shared, [schemas, streams]: &FirehoseSections) -> [Previews; 2] {
+    let schema = |entry| Ok(json!(read_schema(entry).map_err(command_error)?).into());
+    let stream = |entry| {
+        let Planned { key, def, old, destination } = plan(shared, entry, true)?;
+        shared.firehose().sinks.check(&destination)?;
+        let keys = &*shared.keys;
+        let replaces_secret = old.is_some_and(|old| old.def.secrets(keys) != def.secrets(keys));
+        Ok(PreviewedEntry { entry: stream_entry(shared, &key, &def), replaces_secret })
+    };
+    let streams = streams.iter().map(|entry| stream(entry).map_err(command_error));
+    [schemas.iter().map(schema).collect(), streams.collect()]
+}
+
+/// Who has created a delivery stream.
+pub(crate) fn creator_of(shared: &Shared, vhost: &str, name: &str) -> Creator {
+    let stream = shared.firehose().catalog.get(&key_of(vhost, name));
+    stream.map_or(Creator::Unknown, |stream| stream.def.creator())
+}
+
+/// A delivery stream that reads the Kinesis stream `source`.
+pub(crate) fn reader_of(shared: &Shared, vhost: &str, source: &str) -> Option<Arc<str>> {
+    let mut all = shared.firehose().catalog.all().into_iter();
+    let found = all.find(|it| *it.key.vhost == *vhost && it.def.source_stream() == Some(source));
+    found.map(|stream| Arc::clone(&stream.key.name))
+}
+
+/// Deletes a delivery stream, if it exists.
+pub(crate) async fn delete(
+    shared: &Arc<Shared>,
+    author: Option<Author>,
+    vhost: &str,
+    name: &str,
+) -> Result<(), CommandError> {
+    let Some(stream) = shared.firehose().catalog.get(&key_of(vhost, name)) else { return Ok(()) };
+    Change::begin(shared, author).await.delete(&stream).await.map_err(command_error)
 }
 
 /// Imports what is valid, for an administrator.
@@ -134,15 +172,17 @@ pub fn preview_firehose_definitions(
         let numbered = entries.iter().map(check).enumerate();
         numbered.filter_map(|(at, result)| Some((at, command_error(result.err()?)))).collect()
     };
-    let check_schema = |entry: &Value| {
-        let SchemaEntry { database, table, columns, .. } = read(entry)?;
-        schemas::parse(&database, &table, &columns).map(drop)
+    let check_stream = |entry: &Value| {
+        Ok(options.sinks.check(&Destination::from_request(&read_stream(entry)?.destination)?)?)
     };
-    [errors(schemas, &check_schema), errors(streams, &|entry| preview(&options.sinks, entry))]
+    [errors(schemas, &|entry| read_schema(entry).map(drop)), errors(streams, &check_stream)]
 }
 
-fn preview(sinks: &Sinks, entry: &Value) -> Result<(), Error> {
-    Ok(sinks.check(&Destination::from_request(&read_stream(entry)?.destination)?)?)
+/// The entry with its columns as they are stored.
+fn read_schema(entry: &Value) -> Result<SchemaEntry, Error> {
+    let entry: SchemaEntry = read(entry)?;
+    let mut stored = schemas::parse(&entry.database, &entry.table, &entry.columns)?;
+    Ok(SchemaEntry { columns: stored["Columns"].take(), ..entry })
 }
 
 fn read<T: DeserializeOwned>(entry: &Value) -> Result<T, Error> {
@@ -169,13 +209,57 @@ async fn import_schema(
     schemas::set(shared, author, (&vhost, &database, &table), Some(&columns)).await
 }
 
-fn source_of(shared: &Shared, entry: SourceEntry, region: &str) -> Result<Source, Error> {
-    let created_ms = |vhost: &str, role: &str| Some(shared.keys.role(vhost, role)?.created_ms);
-    let owner = Subscriber::import(entry.owner.unwrap_or_default(), created_ms)?;
-    // Otherwise a later user of that name would become the owner.
-    owner.acting_user(shared)?;
-    let region = entry.region.unwrap_or_else(|| region.to_owned());
-    Ok(Source { stream: entry.stream, region, role_arn: entry.role_arn, owner })
+/// A delivery stream as it is after the import of an entry.
+struct Planned {
+    key: SettingKey,
+    def: Definition,
+    /// With its secret.
+    destination: Destination,
+    old: Option<Arc<DeliveryStream>>,
+}
+
+/// A preview assumes that the owner of the source exists.
+fn plan(shared: &Shared, entry: &Value, is_preview: bool) -> Result<Planned, Error> {
+    let (entry, keys) = (read_stream(entry)?, &*shared.keys);
+    let key = key_of(&entry.vhost, &entry.name);
+    let existing = shared.firehose().catalog.get(&key);
+    let old = existing.as_ref().map(|stream| &stream.def);
+    let secrets = old.and_then(|old| old.secrets(keys));
+    let (settings, earlier) =
+        (entry.destination.to_string(), existing.as_ref().map(|it| &it.destination));
+    let destination = Destination::imported(&settings, secrets.as_deref(), earlier)?;
+    if !is_preview {
+        check_destination(shared, &key.vhost, &destination)?;
+    }
+    let region = entry.region.as_deref().unwrap_or(DEFAULT_REGION);
+    let mut def = old.cloned().unwrap_or_else(|| Definition::new(&shared.env, region));
+    let source = |source: SourceEntry| {
+        let created_ms = |vhost: &str, role: &str| {
+            keys.role(vhost, role).map(|role| role.created_ms).or(is_preview.then_some(0))
+        };
+        let owner = Subscriber::import(source.owner.unwrap_or_default(), created_ms)?;
+        if !is_preview {
+            // Otherwise a later user of that name would become the owner.
+            owner.acting_user(shared)?;
+        }
+        let region = source.region.unwrap_or_else(|| region.to_owned());
+        Ok::<_, Error>(Source { stream: source.stream, region, role_arn: source.role_arn, owner })
+    };
+    def.source = entry.source.map(source).transpose()?;
+    (def.throughput_hint, def.encryption) = (entry.throughput_hint, entry.encryption);
+    def.tags = entry.tags;
+    def.set_creator(creator::imported(old.map(Definition::creator)));
+    if old.is_some_and(|old| old.source_stream() != def.source_stream()) {
+        return Err(invalid("it exists with another source; delete it first"));
+    }
+    let stored = destination.stored();
+    if (&stored.settings, &stored.secrets) != (&def.destination, &secrets) {
+        if old.is_some() {
+            def.bump_version(&shared.env);
+        }
+        def.set_destination(keys, &destination)?;
+    }
+    Ok(Planned { key, def, destination, old: existing })
 }
 
 async fn import_stream(
@@ -183,32 +267,9 @@ async fn import_stream(
     author: Option<Author>,
     entry: &Value,
 ) -> Result<(), Error> {
-    let (entry, keys) = (read_stream(entry)?, &*shared.keys);
-    let key = key_of(&entry.vhost, &entry.name);
     let change = Change::begin(shared, author).await.importing();
-    let existing = shared.firehose().catalog.get(&key);
-    let old = existing.as_ref().map(|stream| &stream.def);
-    let secrets = old.and_then(|old| old.secrets(keys));
-    let (settings, earlier) =
-        (entry.destination.to_string(), existing.as_ref().map(|it| &it.destination));
-    let destination = Destination::imported(&settings, secrets.as_deref(), earlier)?;
-    check_destination(shared, &key.vhost, &destination)?;
-    let region = entry.region.as_deref().unwrap_or(DEFAULT_REGION);
-    let mut def = old.cloned().unwrap_or_else(|| Definition::new(&shared.env, region));
-    def.source = entry.source.map(|source| source_of(shared, source, region)).transpose()?;
-    (def.throughput_hint, def.encryption) = (entry.throughput_hint, entry.encryption);
-    def.tags = entry.tags;
-    let Some(old) = old else {
-        def.set_destination(keys, &destination)?;
-        return change.create(key, def).await;
-    };
-    if old.source_stream() != def.source_stream() {
-        return Err(invalid("it exists with another source; delete it first"));
+    match plan(shared, entry, false)? {
+        Planned { key, def, old: None, .. } => change.create(key, def).await,
+        Planned { key, def, .. } => change.update(key, &def).await,
     }
-    let stored = destination.stored();
-    if (&stored.settings, &stored.secrets) != (&old.destination, &secrets) {
-        def.bump_version(&shared.env);
-        def.set_destination(keys, &destination)?;
-    }
-    change.update(key, &def).await
 }

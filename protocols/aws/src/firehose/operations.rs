@@ -2,7 +2,7 @@
 
 use isthmus_firehose::Destination;
 use isthmus_iam::TagChange;
-use isthmus_model::Action;
+use isthmus_model::{Action, Creator};
 use serde_json::{Value, json};
 
 use super::access::{Requester, check, owner_access, owner_of};
@@ -58,6 +58,11 @@ fn type_of(def: &Definition) -> &'static str {
 async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let (name, source) = (stream_name(fields)?, parameters::source(fields)?);
     let mut def = Definition::new(call.env(), call.region);
+    def.set_creator(if call.caller.is_of_management() {
+        Creator::Operator
+    } else {
+        Creator::Client
+    });
     def.throughput_hint = parameters::throughput_hint(fields)?;
     def.encryption = parameters::encryption(fields)?;
     def.tags = parameters::tags(fields)?.unwrap_or_default();

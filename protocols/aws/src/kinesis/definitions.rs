@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Environment, Unrestricted};
-use isthmus_model::shards::{NewSuperStream, Shard, ShardMap};
+use isthmus_broker::{Author, Client, Environment, Settings, Unrestricted, User, decide};
+use isthmus_model::shards::{NewSuperStream, OPEN_SHARDS_MAX, Shard, ShardMap};
 use isthmus_model::stream::StreamOp;
-use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind};
+use isthmus_model::{Action, CommandError, QueueId, Resource, SettingKey, SettingKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -20,9 +20,10 @@ use super::attributes::{
 };
 use super::errors::invalid;
 use super::lifecycle::{HOUR_MS, ON_DEMAND_SHARDS, RETENTION_HOURS, check_shard_limit, new_shards};
+use super::permissions::Need;
 use super::{edit, policies, settings, tags, validate};
 use crate::common::encryption::Origin;
-use crate::common::error::{Error, ImportErrors};
+use crate::common::error::{Error, ImportErrors, Previews};
 use crate::common::managed::REGION;
 use crate::common::shared::Shared;
 
@@ -110,18 +111,92 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
     let keys = of_kind(SettingKind::ShardMap).chain(of_kind(SettingKind::DataStream));
     let names: BTreeSet<_> = keys.map(|(key, _)| (&*key.vhost, &*key.name)).collect();
     let streams = names.into_iter().map(|(vhost, name)| {
-        let map = settings.get(&SettingKey::of_vhost(SettingKind::ShardMap, vhost, name));
-        let map = map.and_then(|table| ShardMap::from_table(table));
-        json!(StreamEntry {
-            vhost: vhost.to_owned(),
-            name: name.to_owned(),
-            shard_count: None,
-            shards: map.as_ref().map(|map| map.shards.iter().map(ShardEntry::of).collect()),
-            retention_hours: map.and_then(|map| map.retention_ms).map(|ms| ms.div_ceil(HOUR_MS)),
-            attributes: members(&Attributes::of(&settings, vhost, name)),
-        })
+        let map = stored_shards(&settings, vhost, name);
+        stream_entry(vhost, name, map.as_ref(), &Attributes::of(&settings, vhost, name))
     });
     [accounts.collect(), streams.collect()]
+}
+
+fn stored_shards(settings: &Settings, vhost: &str, name: &str) -> Option<ShardMap> {
+    ShardMap::from_table(settings.get(&SettingKey::of_vhost(SettingKind::ShardMap, vhost, name))?)
+}
+
+fn stream_entry(vhost: &str, name: &str, map: Option<&ShardMap>, attributes: &Attributes) -> Value {
+    json!(StreamEntry {
+        vhost: vhost.to_owned(),
+        name: name.to_owned(),
+        shard_count: None,
+        shards: map.map(|map| map.shards.iter().map(ShardEntry::of).collect()),
+        retention_hours: map.and_then(|map| map.retention_ms).map(|ms| ms.div_ceil(HOUR_MS)),
+        attributes: members(attributes),
+    })
+}
+
+/// What an import would make of each entry.
+pub(crate) fn preview(shared: &Shared, [accounts, streams]: &[Vec<Value>; 2]) -> [Previews; 2] {
+    let (settings, now_ms) = (shared.broker.settings().borrow().clone(), shared.env.now_ms());
+    let account = |entry| Ok(json!(read::<AccountEntry>(entry)?).into());
+    let stream = |entry| Ok(preview_stream(&settings, entry, now_ms)?.into());
+    [accounts.iter().map(account).collect(), streams.iter().map(stream).collect()]
+}
+
+fn preview_stream(settings: &Settings, entry: &Value, now_ms: u64) -> Result<Value, CommandError> {
+    let entry: StreamEntry = read(entry)?;
+    let (vhost, name) = (&*entry.vhost, &*entry.name);
+    let (stored, old) =
+        (stored_shards(settings, vhost, name), Attributes::of(settings, vhost, name));
+    // It is about a super stream that the other sections define.
+    let is_bare = stored.is_none() && entry.shards.is_none() && entry.shard_count.is_none();
+    let assumed = is_bare.then(|| new_shards(name, 1, 0));
+    let existing = stored.as_ref().or(assumed.as_ref()).map(|map| (map, &old));
+    let (map, attributes) = entry.plan(existing, now_ms).map_err(refused)?;
+    let has_shards = !is_bare || entry.retention_hours.is_some();
+    Ok(stream_entry(vhost, name, has_shards.then_some(&map), &attributes))
+}
+
+/// Deletes a stream, if it exists.
+pub(crate) async fn delete(
+    shared: &Shared,
+    author: Option<Author>,
+    vhost: &str,
+    name: &str,
+) -> Result<(), CommandError> {
+    let (client, stream) = (client_of(shared, author, vhost).await?, Arc::<str>::from(name));
+    let lock = shared.kinesis().locks.lock(vhost, name).await;
+    let deleted = lock.commit(async move { client.delete_super_stream(&stream).await }).await;
+    shared.kinesis().streams.forget(vhost, name);
+    deleted
+}
+
+/// Checks that `user` may configure the stream of an entry, and the shards that it names.
+pub(crate) async fn check_user(user: &dyn User, entry: &Value) -> Result<(), CommandError> {
+    let [vhost, name] = ["vhost", "name"].map(|field| entry[field].as_str().unwrap_or_default());
+    let mut access = user.enter(&vhost.into()).await?;
+    Need::Configure.check(&mut *access, name, &[]).await?;
+    let count = entry["shard_count"].as_u64().map_or(ON_DEMAND_SHARDS, |count| count as usize);
+    let shards = match entry["shards"].as_array() {
+        Some(all) => {
+            Vec::from_iter(all.iter().filter_map(|it| Some(it["stream"].as_str()?.into())))
+        }
+        None => {
+            let map = new_shards(name, count.clamp(1, OPEN_SHARDS_MAX), 0);
+            map.shards.into_iter().map(|shard| shard.stream).collect()
+        }
+    };
+    for shard in shards {
+        decide(&mut *access, |it| it.check(Action::Configure, Resource::Queue(&shard))).await?;
+    }
+    Ok(())
+}
+
+async fn client_of(
+    shared: &Shared,
+    author: Option<Author>,
+    vhost: &str,
+) -> Result<Client, CommandError> {
+    let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
+    author.into_iter().for_each(|author| client.act_for(author));
+    Ok(client)
 }
 
 impl StreamEntry {
@@ -159,7 +234,16 @@ impl StreamEntry {
         let Some(entries) = &self.shards else {
             let count = self.shard_count.or(is_on_demand.then_some(ON_DEMAND_SHARDS));
             return match (existing, count.filter(|count| *count > 0)) {
-                (Some(map), _) => Ok(map.clone()),
+                (Some(map), _) => {
+                    let open = map.shards.iter().filter(|shard| shard.is_open()).count();
+                    if self.shard_count.is_none_or(|count| count == open) {
+                        return Ok(map.clone());
+                    }
+                    Err(invalid(format!(
+                        "the stream has {open} open shards, and an import does not reshard; \
+                         reshard it first, or change or remove shard_count"
+                    )))
+                }
                 (None, None) => Err(invalid("a new stream needs shards, or a shard_count above 0")),
                 (None, Some(count)) => {
                     check_shard_limit(count).map(|()| new_shards(&self.name, count, now_ms))
@@ -250,12 +334,7 @@ fn refused(error: Error) -> CommandError {
 /// What a broker without streams would not import of the sections of Kinesis.
 pub fn preview_kinesis_definitions([accounts, streams]: &[Vec<Value>; 2]) -> ImportErrors {
     let now_ms = Environment::system().now_ms();
-    let check_stream = |entry| {
-        let mut entry: StreamEntry = read(entry)?;
-        // Without either, it is about a super stream that the other sections define.
-        entry.shard_count = entry.shard_count.or(entry.shards.is_none().then_some(1));
-        entry.plan(None, now_ms).map(drop).map_err(refused)
-    };
+    let check_stream = |entry| preview_stream(&Settings::default(), entry, now_ms).map(drop);
     let failed = |results: Vec<Result<(), CommandError>>| {
         results.into_iter().enumerate().filter_map(|(at, one)| Some((at, one.err()?))).collect()
     };
@@ -309,10 +388,7 @@ async fn import_stream(
 ) -> Result<(), CommandError> {
     let entry: StreamEntry = read(entry)?;
     let key = Attributes::key(&entry.vhost, &entry.name);
-    let client = shared.broker.client(Arc::clone(&key.vhost), Box::new(Unrestricted)).await?;
-    if let Some(author) = &author {
-        client.act_for(author.clone());
-    }
+    let client = client_of(shared, author.clone(), &key.vhost).await?;
     let lock = shared.kinesis().locks.lock(&key.vhost, &key.name).await;
     let old = shared.kinesis().streams.load(&client, &key.vhost, &key.name).await?;
     let existing = old.as_ref().map(|old| (&old.routes.map, &old.attributes));

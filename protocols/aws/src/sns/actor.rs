@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Access, Author, Client, Denied, User, decide};
 use isthmus_iam::{Key, TagChange};
-use isthmus_model::{Action, Resource};
+use isthmus_model::{Action, Creator, Resource};
 
 use super::EXCHANGE;
 use super::topic::{Topic, no_topic};
@@ -92,6 +92,11 @@ impl<'a> Actor<'a> {
     ) -> Actor<'a> {
         let account = shared.accounts.of(vhost).into_owned();
         Actor { shared, user, vhost: vhost.into(), account, call: None, author, tag_change: None }
+    }
+
+    /// What its new objects record.
+    pub(super) fn creator(&self) -> Creator {
+        if self.call.is_some() { Creator::Client } else { Creator::Operator }
     }
 
     pub(super) async fn access(&self) -> Result<Box<dyn Access>, Error> {

@@ -90,6 +90,15 @@ impl<'c> Change<'c> {
         Ok(())
     }
 
+    pub(super) async fn unsubscribe(
+        self,
+        topic: &Topic,
+        one: Arc<Subscription>,
+    ) -> Result<(), Error> {
+        self.keep_outboxes(topic, std::slice::from_ref(&one)).await?;
+        self.commit(vec![(one.key.clone(), None)]).await
+    }
+
     async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
         let old = self.shared.sns().catalog().topics.get(&topic.key).cloned();
         let warning = check_encryption(self.shared, old.as_deref(), topic, Origin::Client)?;
@@ -137,7 +146,7 @@ async fn set_all(
 }
 
 /// Deletes a topic with its subscriptions. Other changes can be made between the slices.
-async fn delete_in_slices(
+pub(super) async fn delete_in_slices(
     shared: Arc<Shared>,
     author: Option<Author>,
     topic: Arc<Topic>,
@@ -270,8 +279,9 @@ impl Actor<'_> {
         attributes: &Attributes,
         tags: Attributes,
     ) -> Result<String, Error> {
-        let blank =
+        let mut blank =
             Topic::new(&self.shared.env, Topic::key(&self.vhost, name), region, &self.account)?;
+        blank.creator = self.creator();
         let change = self.begin().await;
         let existing = self.look_up(Need::Any, name, &[]).await?;
         let topic = existing.as_deref().unwrap_or(&blank).with(attributes);
@@ -353,7 +363,7 @@ impl Actor<'_> {
         self.check_endpoint(&topic, protocol, endpoint).await?;
         let env = &self.shared.env;
         let id = self.shared.sns().catalog().new_subscription_id(env, &topic, endpoint);
-        let new = Subscription::new(
+        let mut new = Subscription::new(
             env,
             &topic,
             &id,
@@ -361,6 +371,7 @@ impl Actor<'_> {
             endpoint,
             self.subscriber().await?.text(),
         );
+        new.creator = self.creator();
         let existing = self.shared.sns().catalog().of_endpoint(&topic, protocol, endpoint);
         let is_new = existing.as_ref().is_none_or(|old| old.state == State::Unsubscribed);
         let mut subscription = match existing {
@@ -531,7 +542,6 @@ impl Actor<'_> {
         self.flush(name).await;
         let change = self.begin().await;
         let (topic, subscription) = self.own_subscription(name, id).await?;
-        change.keep_outboxes(&topic, std::slice::from_ref(&subscription)).await?;
-        change.commit(vec![(subscription.key.clone(), None)]).await
+        change.unsubscribe(&topic, subscription).await
     }
 }

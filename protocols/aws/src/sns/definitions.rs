@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Environment};
+use isthmus_broker::{Author, Environment, secrets};
 use isthmus_model::{CommandError, SettingKey, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -23,8 +23,9 @@ use super::topic::{DEFAULT_REGION, Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, invalid, mobile};
 use crate::common::access::{Subscriber, SubscriberDefinition};
 use crate::common::address::{Accounts, arn};
+use crate::common::creator;
 use crate::common::encryption::Origin;
-use crate::common::error::{Error, ImportErrors};
+use crate::common::error::{Error, ImportErrors, Previews};
 use crate::common::head::parse_uuid;
 use crate::common::shared::{Options, Shared};
 use crate::firehose;
@@ -72,30 +73,48 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
     while !scan.is_done() {
         subscriptions.extend(scan.next(&shared.sns().catalog(), SLICE));
     }
-    let topics = topics.iter().filter(|topic| is_wanted(&topic.key)).map(|topic| {
-        json!(TopicEntry {
-            vhost: topic.key.vhost.to_string(),
-            name: topic.key.name.to_string(),
-            region: Some(topic.region().to_owned()),
-            attributes: values(&topic.attributes),
-            tags: topic.tags.clone(),
-        })
-    });
+    let topics = topics.iter().filter(|topic| is_wanted(&topic.key));
     let subscriptions = subscriptions.iter().filter(|one| one.state != State::Unsubscribed);
-    let subscriptions = subscriptions.map(|one| {
-        json!(SubscriptionEntry {
-            vhost: one.key.vhost.to_string(),
-            topic: one.topic().to_owned(),
-            id: Some(one.id().to_owned()),
-            protocol: one.protocol.name().to_owned(),
-            endpoint: one.endpoint.clone(),
-            account: Some(shared.accounts.of(&one.key.vhost).into_owned()),
-            state: Some(one.state.name().to_owned()),
-            subscriber: Subscriber::read(&one.subscriber).and_then(|who| who.export(shared)),
-            attributes: values(&one.attributes),
-        })
-    });
-    [topics.collect(), subscriptions.collect()]
+    [
+        topics.map(|topic| topic_entry(topic)).collect(),
+        subscriptions.map(|one| subscription_entry(shared, one)).collect(),
+    ]
+}
+
+fn topic_entry(topic: &Topic) -> Value {
+    json!(TopicEntry {
+        vhost: topic.key.vhost.to_string(),
+        name: topic.key.name.to_string(),
+        region: Some(topic.region().to_owned()),
+        attributes: values(&topic.attributes),
+        tags: topic.tags.clone(),
+    })
+}
+
+fn subscription_entry(shared: &Shared, one: &Subscription) -> Value {
+    json!(SubscriptionEntry {
+        vhost: one.key.vhost.to_string(),
+        topic: one.topic().to_owned(),
+        id: Some(one.id().to_owned()),
+        protocol: one.protocol.name().to_owned(),
+        endpoint: one.endpoint.clone(),
+        account: Some(shared.accounts.of(&one.key.vhost).into_owned()),
+        state: Some(one.state.name().to_owned()),
+        subscriber: Subscriber::read(&one.subscriber).and_then(|who| who.export(shared)),
+        attributes: values(&one.attributes),
+    })
+}
+
+/// What an import would make of each entry.
+pub(crate) fn preview(shared: &Shared, [topics, subscriptions]: &[Vec<Value>; 2]) -> [Previews; 2] {
+    let mut planner =
+        Planner::new(&shared.env, Some(shared), &shared.accounts, &shared.sns().options);
+    planner.is_preview = true;
+    let topic = |entry| planner.add_topic(entry).map(|topic| topic_entry(&topic).into());
+    let topics = topics.iter().map(topic).collect();
+    let subscription =
+        |entry| planner.add_subscription(entry).map(|one| subscription_entry(shared, &one).into());
+    [topics, subscriptions.iter().map(subscription).collect()]
 }
 
 /// Imports what is valid, and waits until it is routed. Other changes can be made between the slices.
@@ -157,8 +176,10 @@ struct Plan {
 
 struct Planner<'p> {
     env: &'p Environment,
-    /// Has what exists already; `None` in a preview, which assumes that roles exist.
+    /// Has what exists already; `None` without a broker.
     shared: Option<&'p Shared>,
+    /// A preview assumes that roles exist, and logs nothing.
+    is_preview: bool,
     /// The entries so far.
     planned: Catalog,
     accounts: &'p Accounts,
@@ -168,6 +189,8 @@ struct Planner<'p> {
     subscription_count: usize,
     /// The number of filter policies by topic, counted when first needed.
     filters: HashMap<SettingKey, usize>,
+    /// The endpoints of a topic's webhooks by their masked form, read when first needed.
+    webhooks: HashMap<SettingKey, HashMap<String, Vec<Arc<Subscription>>>>,
     plan: Plan,
 }
 
@@ -182,12 +205,14 @@ impl<'p> Planner<'p> {
         Planner {
             env,
             shared,
+            is_preview: shared.is_none(),
             planned: Catalog::empty(),
             accounts,
             options,
             topic_count: sns.map_or(0, |sns| sns.catalog().topics.len()),
             subscription_count: sns.map_or(0, |sns| sns.catalog().subscriptions.len()),
             filters: HashMap::new(),
+            webhooks: HashMap::new(),
             plan: Plan::default(),
         }
     }
@@ -203,15 +228,11 @@ impl<'p> Planner<'p> {
 
     fn plan(mut self, [topics, subscriptions]: &[Vec<Value>; 2]) -> Plan {
         for (at, entry) in topics.iter().enumerate() {
-            let added =
-                self.topic(entry).map_err(command_error).and_then(|topic| self.add_topic(&topic));
+            let added = self.add_topic(entry);
             self.plan.errors[0].extend(added.err().map(|error| (at, error)));
         }
         for (at, entry) in subscriptions.iter().enumerate() {
-            let added = self
-                .subscription(entry)
-                .map_err(command_error)
-                .and_then(|one| self.add_subscription(one));
+            let added = self.add_subscription(entry);
             self.plan.errors[1].extend(added.err().map(|error| (at, error)));
         }
         self.plan
@@ -225,30 +246,35 @@ impl<'p> Planner<'p> {
         let mut topic =
             Topic::new(self.env, Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
         let old = self.find_topic(&topic.key);
+        topic.creator = creator::imported(old.as_ref().map(|old| old.creator));
         if let Some(old) = &old {
             (topic.id, topic.arn) = (old.id.clone(), old.arn.clone());
         }
         tagged(&topic.with(&texts(attributes))?.dated(old.as_deref(), self.env.now_s()), tags)
     }
 
-    fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
+    fn add_topic(&mut self, entry: &Value) -> Result<Topic, CommandError> {
+        let topic = self.topic(entry).map_err(command_error)?;
         let (table, old) = (topic.table(), self.find_topic(&topic.key));
         let checked = self
             .shared
-            .map(|shared| check_encryption(shared, old.as_deref(), topic, Origin::Import));
+            .map(|shared| check_encryption(shared, old.as_deref(), &topic, Origin::Import));
         let warning = checked.transpose().map_err(command_error)?;
         match old {
-            Some(old) if old.table() == table => return Ok(()),
+            Some(old) if old.table() == table => return Ok(topic),
             Some(_) => {}
             None => {
                 check_room(self.topic_count, self.options.topics_max, TOPICS)?;
                 self.topic_count += 1;
             }
         }
-        warning.into_iter().for_each(|warning| warning.log(&topic.arn));
+        warning
+            .filter(|_| !self.is_preview)
+            .into_iter()
+            .for_each(|warning| warning.log(&topic.arn));
         self.planned.set_topic(&topic.key, Some(&table));
         self.plan.settings.push((topic.key.clone(), Some(table)));
-        Ok(())
+        Ok(topic)
     }
 
     /// The subscription that an entry defines. An existing one of its endpoint keeps its ARN and links.
@@ -265,6 +291,8 @@ impl<'p> Planner<'p> {
         };
         let endpoint = if protocol == Protocol::Sqs && !entry.endpoint.starts_with("arn:") {
             arn(topic.region(), &account, &entry.endpoint)
+        } else if protocol.is_web_hook() && entry.endpoint.contains(secrets::MASK) {
+            self.unmasked(&topic, &entry)?
         } else if protocol.is_mobile() {
             let from = entry.account.as_deref().unwrap_or_default();
             let moved = mobile::relocated(&entry.endpoint, from, &account);
@@ -300,19 +328,55 @@ impl<'p> Planner<'p> {
                 ));
             }
         }
-        let Some(old) = self.find(|catalog| catalog.of_endpoint(&topic, protocol, &endpoint))
-        else {
-            return Ok(new);
-        };
+        let old = self.find(|catalog| catalog.of_endpoint(&topic, protocol, &endpoint));
+        new.creator = creator::imported(old.as_ref().map(|old| old.creator));
+        let Some(old) = old else { return Ok(new) };
         let state = if old.state == State::Pending { new.state } else { old.state };
         let is_same_replay = old.replay() == new.replay();
         Ok(Subscription {
             state,
             replay_id: if is_same_replay { old.replay_id.clone() } else { new.replay_id },
+            creator: new.creator,
             subscriber: new.subscriber,
             attributes: new.attributes,
             ..(*old).clone()
         })
+    }
+
+    /// The URL of the existing webhook whose secrets an entry has masked.
+    fn unmasked(&mut self, topic: &Topic, entry: &SubscriptionEntry) -> Result<String, Error> {
+        let is_meant =
+            |one: &Subscription| secrets::masked_api_url(&one.endpoint) == entry.endpoint;
+        let by_id = |catalog: &Catalog| {
+            let key = Subscription::key(&entry.vhost, &entry.topic, entry.id.as_ref()?);
+            catalog.subscriptions.get(&key).filter(|one| is_meant(one)).cloned()
+        };
+        if let Some(one) = self.find(by_id) {
+            return Ok(one.endpoint.clone());
+        }
+        let shared = self.shared;
+        let of_topic = self.webhooks.entry(topic.key.clone()).or_insert_with(|| {
+            let (mut scan, mut all) =
+                (Scan::new(Selection::Topic(topic.key.clone())), HashMap::new());
+            while let Some(shared) = shared.filter(|_| !scan.is_done()) {
+                let slice = scan.next(&shared.sns().catalog(), SLICE);
+                for one in slice.into_iter().filter(|one| one.protocol.is_web_hook()) {
+                    all.entry(secrets::masked_api_url(&one.endpoint))
+                        .or_insert_with(Vec::new)
+                        .push(one);
+                }
+            }
+            all
+        });
+        match of_topic.get(&entry.endpoint).map(Vec::as_slice) {
+            Some([one]) => Ok(one.endpoint.clone()),
+            Some(_) => Err(invalid("endpoint: several subscriptions have this URL; add the id")),
+            None => Err(invalid(format!(
+                "endpoint: it has {} instead of a secret, and no subscription has this URL; replace \
+                 the asterisks with the secret",
+                secrets::MASK
+            ))),
+        }
     }
 
     /// The given id, so that the ARN stays the same, unless it is in use.
@@ -341,21 +405,22 @@ impl<'p> Planner<'p> {
 
     fn subscriber(&self, given: Option<SubscriberDefinition>) -> Result<String, Error> {
         let given = given.ok_or_else(|| invalid("subscriber is missing"))?;
-        let created_ms = |vhost: &str, name: &str| match self.shared {
-            Some(shared) => shared.keys.role(vhost, name).map(|role| role.created_ms),
-            None => Some(0),
+        let created_ms = |vhost: &str, name: &str| {
+            let role = self.shared.and_then(|shared| shared.keys.role(vhost, name));
+            role.map(|role| role.created_ms).or(self.is_preview.then_some(0))
         };
         Ok(Subscriber::import(given, created_ms)?.text())
     }
 
-    fn add_subscription(&mut self, new: Subscription) -> Result<(), CommandError> {
+    fn add_subscription(&mut self, entry: &Value) -> Result<Subscription, CommandError> {
+        let new = self.subscription(entry).map_err(command_error)?;
         let (table, old) = (new.table(), self.find(|all| all.subscriptions.get(&new.key).cloned()));
         match &old {
             Some(old) if old.state == State::Unsubscribed => {
                 let why = "the endpoint has unsubscribed by its link; subscribe it again with SNS";
                 return Err(CommandError::Precondition(why.to_owned()));
             }
-            Some(old) if old.table() == table => return Ok(()),
+            Some(old) if old.table() == table => return Ok(new),
             Some(_) => {}
             None => {
                 check_room(self.subscription_count, self.options.subscriptions_max, SUBSCRIPTIONS)?
@@ -375,9 +440,9 @@ impl<'p> Planner<'p> {
         self.planned.set_subscription(&new.key, Some(&table));
         self.plan.settings.push((new.key.clone(), Some(table)));
         if old.is_none() && new.state == State::Pending {
-            self.plan.unconfirmed.push(new);
+            self.plan.unconfirmed.push(new.clone());
         }
-        Ok(())
+        Ok(new)
     }
 }
 

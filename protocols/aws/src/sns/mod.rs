@@ -1,7 +1,7 @@
 //! Amazon SNS. Topic NAME is the routing key NAME at `amq.topic`.
 //!
 //! - **What is stored**: each `topic` and `subscription` is a setting, and the `catalog` has them
-//!   parsed. `definitions` exports and imports them.
+//!   parsed. `definitions` exports and imports them, and `pruning` deletes them.
 //! - **Requests** come from SDKs (`operations`, `publish`), from the management API (`management`)
 //!   and from `links`. They make their `changes` as an `actor`, whose permissions are checked.
 //!   The management API's long lists are a `listing` of `rows`.
@@ -38,6 +38,7 @@ mod notification;
 mod operations;
 mod page_token;
 mod parking;
+pub(crate) mod pruning;
 mod publish;
 mod reader;
 mod reconciler;
@@ -64,7 +65,7 @@ use tokio::sync::Semaphore;
 use self::catalog::Catalog;
 pub(crate) use self::dead_letters::add_error_attributes;
 pub use self::definitions::preview_definitions;
-pub(crate) use self::definitions::{export, import};
+pub(crate) use self::definitions::{export, import, preview};
 pub use self::filter::compile_filter_policy;
 pub(crate) use self::metrics::subscriber;
 pub(crate) use self::notification::Notification;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_broker::Environment;
 use isthmus_filter_policy::{FilterPolicy, Scope};
-use isthmus_model::{LeaseChange, Sequence, SettingKey, SettingKind, Table};
+use isthmus_model::{Creator, LeaseChange, Sequence, SettingKey, SettingKind, Table};
 use isthmus_notify::DeliveryPolicy;
 use parking_lot::Mutex;
 
@@ -15,6 +15,7 @@ use super::replay::{self, Period};
 use super::topic::Topic;
 use super::{invalid, new_id};
 use crate::common::address::Address;
+use crate::common::creator;
 use crate::common::error::{Code, Error};
 
 pub(super) const FILTER_POLICY: &str = "FilterPolicy";
@@ -179,6 +180,7 @@ pub(super) struct Subscription {
     pub(super) endpoint: String,
     /// Whose permissions its deliveries need: the text of a [`Subscriber`](crate::common::access::Subscriber).
     pub(super) subscriber: String,
+    pub(super) creator: Creator,
     pub(super) state: State,
     /// When it got that state, in seconds since 1970.
     pub(super) since_s: i64,
@@ -212,6 +214,7 @@ impl Subscription {
             protocol,
             endpoint: endpoint.to_owned(),
             subscriber,
+            creator: Creator::Unknown,
             state: if protocol.needs_confirmation() {
                 State::Pending
             } else {
@@ -234,6 +237,7 @@ impl Subscription {
             protocol: Protocol::parse(text("protocol")?).ok()?,
             endpoint: text("endpoint")?.to_owned(),
             subscriber: text("subscriber")?.to_owned(),
+            creator: creator::read(table),
             state: State::from_name(text("state")?)?,
             since_s: text("since_s")?.parse().ok()?,
             secret: text("secret")?.to_owned(),
@@ -255,6 +259,7 @@ impl Subscription {
             ("since_s", &since_s),
             ("secret", &self.secret),
         ];
+        texts.extend(creator::field(self.creator));
         texts.extend((!self.replay_id.is_empty()).then_some((replay::ID, &*self.replay_id)));
         attributes::to_table(&texts, &[("attributes", &self.attributes)])
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_broker::Environment;
 use isthmus_iam::{Kind, Policy};
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{Creator, SettingKey, SettingKind, Table};
 use isthmus_notify::{DeliveryPolicy, SignatureVersion};
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ use super::fifo::Intake;
 use super::metrics::TopicCounts;
 use super::{archive, invalid, new_id};
 use crate::common::address::is_account;
+use crate::common::creator;
 use crate::common::error::{Code, Error};
 use crate::common::head::parse_uuid;
 use crate::common::queue::settings::{FIFO, KMS_KEY, POLICY, is_fifo};
@@ -81,6 +82,7 @@ pub(super) struct Topic {
     pub(super) id: String,
     /// With the region in which it was created.
     pub(super) arn: String,
+    pub(super) creator: Creator,
     pub(super) attributes: Attributes,
     pub(super) tags: Attributes,
     pub(super) policy: Option<Arc<Policy>>,
@@ -137,6 +139,7 @@ impl Topic {
             key,
             id,
             arn,
+            creator: Creator::Unknown,
             attributes: set,
             tags,
             policy,
@@ -158,12 +161,13 @@ impl Topic {
             map("tags")?,
         );
         let archived_since_s = text(archive::SINCE).and_then(|text| text.parse().ok());
-        Some(Topic { archived_since_s, ..topic })
+        Some(Topic { archived_since_s, creator: creator::read(table), ..topic })
     }
 
     pub(super) fn table(&self) -> Table {
         let since = self.archived_since_s.map(|since_s| since_s.to_string());
         let mut texts = vec![("id", &*self.id), ("arn", &*self.arn)];
+        texts.extend(creator::field(self.creator));
         texts.extend(since.as_deref().map(|since| (archive::SINCE, since)));
         attributes::to_table(&texts, &[("attributes", &self.attributes), ("tags", &self.tags)])
     }
@@ -212,8 +216,8 @@ impl Topic {
     /// The topic with other attributes.
     pub(super) fn with(&self, changes: &Attributes) -> Result<Topic, Error> {
         let set = attributes::changed(&self.attributes, changes, &|n, v| self.check(n, v))?;
-        let Topic { key, id, arn, tags, .. } = self.clone();
-        Ok(Topic::assemble(key, id, arn, set, tags))
+        let Topic { key, id, arn, tags, creator, .. } = self.clone();
+        Ok(Topic { creator, ..Topic::assemble(key, id, arn, set, tags) })
     }
 
     fn check(&self, name: &str, value: &str) -> Result<String, Error> {

@@ -84,7 +84,7 @@ fn requests_fifo(settings: &SqsSettings) -> bool {
     settings.attributes.get("FifoQueue").is_some_and(is_true)
 }
 
-fn command_error(error: Error) -> CommandError {
+pub(super) fn command_error(error: Error) -> CommandError {
     let (code, why) = (error.code, error.into_explanation());
     match code {
         Code::QueueDoesNotExist => CommandError::NotFound(why),
@@ -109,7 +109,7 @@ impl ManagedQueue {
     /// CreateQueue, with the arguments and under any name that the broker allows.
     async fn declare(&self, def: QueueDef, settings: &SqsSettings) -> Result<(), Error> {
         if is_fifo(&self.0.name) || requests_fifo(settings) {
-            self.check_can_be_fifo(&def.arguments)?;
+            check_can_be_fifo(&self.0.name, &def.arguments)?;
         }
         let attributes = self.attributes(settings);
         let tags = tags_to_set(&settings.tags);
@@ -166,7 +166,7 @@ impl ManagedQueue {
         }
         let converts = requests_fifo(settings) && !named.queue.is_fifo;
         if converts {
-            self.check_can_be_fifo(named.queue.arguments())?;
+            check_can_be_fifo(&self.0.name, named.queue.arguments())?;
             let scope = settings.attributes.get("DeduplicationScope").and_then(Value::as_str);
             more.push((stored::GROUPS.to_owned(), Stored::String("strict".to_owned())));
             more.push((BY_GROUP.to_owned(), Stored::Bool(scope == Some("messageGroup"))));
@@ -174,47 +174,47 @@ impl ManagedQueue {
         manage::update(call, &named, named.queue.is_fifo || converts, fields, Table(more)).await
     }
 
-    fn check_can_be_fifo(&self, arguments: &Table) -> Result<(), Error> {
-        if !is_fifo(&self.0.name) {
-            return Err(wrong("FifoQueue", "The name of a FIFO queue must end in .fifo."));
-        }
-        if arguments.get("x-max-priority").is_some() {
-            let text = "A name that ends in .fifo is that of a FIFO queue, which has no priorities. \
-                        Remove x-max-priority, or choose another name.";
-            return Err(Error::new(Code::InvalidParameterValue, text));
-        }
-        Ok(())
-    }
-
     /// The attributes as SQS takes them: as text, and with ARNs in place of queue names.
     fn attributes(&self, settings: &SqsSettings) -> Value {
         let one = |name: &str, value: &Value| match (name, value) {
             (RETENTION | SQS_SSE, Value::Null) => None,
             (_, Value::Null) => Some(default_of(name).unwrap_or_default()),
-            (REDRIVE | REDRIVE_ALLOW, _) => Some(self.with_arns(text(value))),
+            (REDRIVE | REDRIVE_ALLOW, _) => Some(with_arns(&self.0.account, text(value))),
             _ => Some(text(value)),
         };
         let all = settings.attributes.iter();
         all.filter_map(|(name, value)| Some((name.as_str(), one(name, value)?))).collect()
     }
+}
 
-    /// A redrive policy or redrive allow policy, in which a queue's name becomes its ARN.
-    fn with_arns(&self, policy: String) -> String {
-        let Ok(Value::Object(mut fields)) = serde_json::from_str(&policy) else { return policy };
-        let expand = |queue: &mut Value| {
-            if let Some(name) = queue.as_str().filter(|name| !name.starts_with("arn:")) {
-                *queue = arn(REGION, &self.0.account, name).into();
-            }
-        };
-        fields.get_mut("deadLetterTargetArn").into_iter().for_each(expand);
-        let sources = fields.get_mut("sourceQueueArns").and_then(Value::as_array_mut);
-        sources.into_iter().flatten().for_each(expand);
-        Value::Object(fields).to_string()
+pub(super) fn check_can_be_fifo(name: &str, arguments: &Table) -> Result<(), Error> {
+    if !is_fifo(name) {
+        return Err(wrong("FifoQueue", "The name of a FIFO queue must end in .fifo."));
     }
+    if arguments.get("x-max-priority").is_some() {
+        let text = "A name that ends in .fifo is that of a FIFO queue, which has no priorities. \
+                        Remove x-max-priority, or choose another name.";
+        return Err(Error::new(Code::InvalidParameterValue, text));
+    }
+    Ok(())
+}
+
+/// A redrive policy or redrive allow policy, in which a queue's name becomes its ARN.
+pub(super) fn with_arns(account: &str, policy: String) -> String {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(&policy) else { return policy };
+    let expand = |queue: &mut Value| {
+        if let Some(name) = queue.as_str().filter(|name| !name.starts_with("arn:")) {
+            *queue = arn(REGION, account, name).into();
+        }
+    };
+    fields.get_mut("deadLetterTargetArn").into_iter().for_each(expand);
+    let sources = fields.get_mut("sourceQueueArns").and_then(Value::as_array_mut);
+    sources.into_iter().flatten().for_each(expand);
+    Value::Object(fields).to_string()
 }
 
 /// SQS has only text, where JSON invites numbers, booleans and objects.
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

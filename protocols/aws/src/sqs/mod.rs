@@ -3,7 +3,9 @@
 //! - **Messages**: `send`, `receive` and `settle`, with the receipt `handle`.
 //! - **Queues**: `manage`, `tags` and `moves`. `lookup` finds a request's queue.
 //! - **The management API** runs these operations through `management`, and shows an `overview`.
+//! - **Exports and imports** have a queue's attributes in the form of `definitions`.
 
+pub(crate) mod definitions;
 mod first_receives;
 mod handle;
 mod lookup;

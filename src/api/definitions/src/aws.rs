@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_broker::Author;
-use isthmus_model::{CommandError, Table, TopologyChange};
+use isthmus_api::aws::PreviewedEntry;
+use isthmus_api::common::Object;
+use isthmus_broker::{Author, User};
+use isthmus_model::{CommandError, Creator, Table};
 use serde_json::Value;
 
 use crate::definitions::blocking;
 use crate::left_out::refused;
-use crate::plan::{Change, Stage};
 use crate::{Definitions, Document, Error, LeftOut};
 
 pub(crate) const SECTIONS: [&str; 9] = [
@@ -32,7 +33,13 @@ pub type AwsSections = [Vec<Value>; SECTIONS.len()];
 /// For each section: the index of each entry that cannot be imported, and why.
 pub type AwsErrors = [Vec<(usize, CommandError)>; SECTIONS.len()];
 
-/// Exports and imports the sections of the AWS services.
+/// For each section: what an import would make of each entry.
+pub type AwsPreviews = [Vec<Result<PreviewedEntry, CommandError>>; SECTIONS.len()];
+
+/// The virtual host and the name of a queue.
+pub type QueueName = (Arc<str>, Arc<str>);
+
+/// Exports and imports the sections of the AWS services, and the SQS attributes of queues.
 pub trait AwsDefinitions: Send + Sync {
     /// The definitions of one virtual host, or of all.
     fn export(&self, vhost: Option<&str>) -> AwsSections;
@@ -44,41 +51,50 @@ pub trait AwsDefinitions: Send + Sync {
         sections: &'a AwsSections,
     ) -> BoxFuture<'a, Result<AwsErrors, CommandError>>;
 
+    /// What an import would do. It assumes that the users and roles exist by then. It blocks.
+    fn preview(&self, sections: &AwsSections) -> AwsPreviews;
+
+    /// Who created the object of `section` with this identity. An object that a client's object
+    /// belongs to counts as the client's.
+    fn creator(&self, section: &str, object: &Object) -> Creator;
+
+    /// Deletes that object, if it exists. It refuses one that others still belong to. The caller
+    /// protects its messages with the trash.
+    fn delete<'a>(
+        &'a self,
+        author: Option<Author>,
+        section: &'a str,
+        object: &'a Object,
+    ) -> BoxFuture<'a, Result<(), CommandError>>;
+
+    /// Checks that `user`, who is no administrator, may create, change and delete `entry`.
+    fn check_user<'a>(
+        &'a self,
+        user: &'a Arc<dyn User>,
+        section: &'a str,
+        entry: &'a Value,
+    ) -> BoxFuture<'a, Result<(), CommandError>>;
+
+    /// The fields `attributes` and `tags` of a queue with the `stored` attributes, unless empty.
+    fn export_queue(&self, vhost: &str, name: &str, stored: &Table) -> Object;
+
+    /// The attributes that are stored for the queue of `entry`, which has `old` if it exists.
+    ///
+    /// # Errors
+    /// If one is unknown or invalid, or cannot be changed.
+    fn import_queue(&self, entry: &Value, old: Option<&Table>) -> Result<Table, CommandError>;
+
+    /// Checks the encryption that attributes request just before they are set, and logs it if unmet.
+    ///
+    /// # Errors
+    /// If encryption is required, and a node does not encrypt.
+    fn check_queue(&self, vhost: &str, name: &str, set: &Table) -> Result<(), CommandError>;
+
     /// Drops what SQS has cached of a queue whose attributes have changed.
     fn forget_queue(&self, vhost: &Arc<str>, name: &str);
 
-    /// Checks the SQS attributes of a queue that is about to be declared.
-    fn check_queue<'a>(
-        &'a self,
-        vhost: &'a Arc<str>,
-        name: &'a Arc<str>,
-        attributes: &'a Table,
-    ) -> BoxFuture<'a, Result<(), CommandError>>;
-}
-
-/// Removes the queues whose attributes SQS refuses from the stages of an import.
-pub(crate) async fn screen(
-    target: &Definitions,
-    stages: &mut [Stage],
-) -> Result<Vec<LeftOut>, Error> {
-    let mut left_out = Vec::new();
-    let Some(aws) = &target.aws else { return Ok(left_out) };
-    for stage in stages {
-        for job in std::mem::take(stage) {
-            let checked = match &job.change {
-                Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }) => {
-                    aws.check_queue(vhost, &def.name, attributes).await
-                }
-                _ => Ok(()),
-            };
-            match checked {
-                Ok(()) => stage.push(job),
-                Err(CommandError::NotLeader) => return Err(Error::Unavailable),
-                Err(error) => left_out.push(refused(job.section, &job.entry, &error)),
-            }
-        }
-    }
-    Ok(left_out)
+    /// The same, and waits until SNS follows their policies and tags.
+    fn refresh_queues(&self, queues: Vec<QueueName>) -> BoxFuture<'_, Result<(), CommandError>>;
 }
 
 /// Adds the sections that are not empty. Without them the document is what tools for RabbitMQ expect.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use isthmus_api::users::PutUser;
 use isthmus_auth::{Directory, Hashing, Limits, Permission, TopicFilters, TopicPermission, iam};
+use isthmus_broker::secrets;
 use isthmus_contract::ManageOp;
 use isthmus_model::{
     CommandError, SettingKey, SettingKind, Table, TopologyChange, json as convert,
@@ -319,10 +320,12 @@ impl Checker {
             ));
         }
         let mut body: PutUser = fields("users", entry)?;
+        body.password = body.password.filter(|password| password != secrets::MASK);
         let omits_password = body.password.is_none() && body.password_hash.is_none();
         body.password = body.password.filter(|password| !password.is_empty());
         let limits = mem::take(&mut body.limits);
         let before = self.existing.directory.user(name).cloned();
+        let removes_limits = before.is_some() && limits.is_empty() && !entry["limits"].is_null();
         // Without a usable hash the user still gets permissions, tags and limits.
         let unusable = user::stored_hash(&body).err();
         if unusable.is_some() {
@@ -340,9 +343,10 @@ impl Checker {
             self.left_out.push(left_out.field("password_hash"));
         }
         let limits = self.limits("users", entry, limits, &Limits::OF_USERS);
-        if !limits.is_empty() {
+        if !limits.is_empty() || removes_limits {
             let key = SettingKey::global(SettingKind::UserLimit, name);
-            let change = Change::Manage(ManageOp::Set { key, value: Some(Arc::new(limits)) });
+            let value = (!removes_limits).then(|| Arc::new(limits));
+            let change = Change::Manage(ManageOp::Set { key, value });
             self.further.push(Job { section: "users", entry: entry.clone(), change });
         }
         self.users.insert(name.to_owned());
@@ -618,14 +622,8 @@ impl Checker {
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let def = queue::definition(name.into(), vhost, body)
             .map_err(|error| refused("queues", entry, &error))?;
-        iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
-            LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
-        })?;
-        let change = match entry["attributes"].as_object().cloned().map(convert::table) {
-            Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },
-            None => TopologyChange::DeclareQueue(def),
-        };
-        Ok(Some(topology(entry, change)))
+        // Its attributes are planned later, against those that it has.
+        Ok(Some(topology(entry, TopologyChange::DeclareQueue(def))))
     }
 
     fn binding(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {

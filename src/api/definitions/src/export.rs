@@ -6,21 +6,21 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::{Settings, Topology, secrets};
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
-use isthmus_model::{
-    BindingDef, Destination, Lifetime, QueueDef, SettingKey, SettingKind, Table, VHOST_QUEUE_TYPE,
-    json,
-};
+use isthmus_model::internal::Internal;
+use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKey, SettingKind, Table};
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
 use crate::objects::{binding, exchange, iam, parameter, permission, policy, queue, user, vhost};
+use crate::queue_attributes::queue_name;
 use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 
 /// Queues whose attributes are looked up in one turn of the broker.
 pub(crate) const SLICE: usize = 1_000;
 
 impl Definitions {
-    /// Exports the whole broker, without secrets. The document names `version` as the broker's release.
+    /// Exports the whole broker, with sessions and password hashes, but without the secrets of links.
+    /// The document names `version` as the broker's release.
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
@@ -60,9 +60,7 @@ impl Definitions {
     /// whose secrets the key ring cannot decrypt.
     pub fn add_secrets(&self, export: &mut Document) -> Vec<String> {
         let (settings, mut unreadable) = (self.broker.settings().borrow().clone(), Vec::new());
-        for entry in
-            export.0.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten()
-        {
+        for entry in export.entries_mut("parameters") {
             let [vhost, component, name] = ["vhost", "component", "name"]
                 .map(|field| entry[field].as_str().unwrap_or_default());
             let key = SettingKey::parameter(vhost, component, name);
@@ -92,7 +90,7 @@ impl Definitions {
         topology: Topology,
         vhosts: Vec<Arc<str>>,
     ) -> Result<Document, Error> {
-        let [exchanges, mut queues, bindings] = blocking(move || {
+        let [exchanges, queues, bindings] = blocking(move || {
             let mut all = [Vec::new(), Vec::new(), Vec::new()];
             for name in vhosts {
                 for (all, found) in all.iter_mut().zip(objects_of(&topology, &name)) {
@@ -102,15 +100,55 @@ impl Definitions {
             all
         })
         .await?;
-        for slice in queues.chunks_mut(SLICE) {
-            add_attributes(self, slice).await?;
-        }
         let mut document = Document::default();
         document.set("exchanges", exchanges);
-        document.set("queues", queues);
+        document.set("queues", add_attributes(self, queues).await?);
         document.set("bindings", bindings);
         Ok(document)
     }
+}
+
+impl Document {
+    /// Removes the queues and bindings of MQTT sessions, and of STOMP and JMS subscriptions.
+    pub fn remove_sessions(&mut self) {
+        for section in ["queues", "bindings"] {
+            if let Some(Value::Array(entries)) = self.0.get_mut(section) {
+                entries.retain(|entry| !is_of_session(section, entry));
+            }
+        }
+    }
+
+    /// Removes password hashes, and masks the secrets in the URLs of webhooks. An import keeps both.
+    pub fn remove_secrets(&mut self) {
+        for user in self.entries_mut("users").filter_map(Value::as_object_mut) {
+            user.retain(|field, _| field != "password_hash" && field != "hashing_algorithm");
+        }
+        let subscriptions = self.entries_mut("subscriptions");
+        subscriptions.filter_map(|it| it.get_mut("endpoint")).for_each(mask_url);
+    }
+
+    fn entries_mut(&mut self, section: &str) -> impl Iterator<Item = &mut Value> {
+        self.0.get_mut(section).and_then(Value::as_array_mut).into_iter().flatten()
+    }
+}
+
+/// Masks the secrets of a value that is an HTTP URL.
+pub(crate) fn mask_url(value: &mut Value) {
+    if let Value::String(url) = value
+        && (url.starts_with("http://") || url.starts_with("https://"))
+    {
+        *url = secrets::masked_api_url(url);
+    }
+}
+
+/// Whether an entry is the queue of a client's subscription, or one of its bindings.
+pub(crate) fn is_of_session(section: &str, entry: &Value) -> bool {
+    let queue = match section {
+        "queues" => &entry["name"],
+        "bindings" if entry["destination_type"] == "queue" => &entry["destination"],
+        _ => return false,
+    };
+    queue.as_str().and_then(Internal::of_name).is_some_and(Internal::is_subscription)
 }
 
 fn add_settings(document: &mut Document, settings: &Settings, vhosts: &[Arc<str>]) {
@@ -134,33 +172,24 @@ fn add_settings(document: &mut Document, settings: &Settings, vhosts: &[Arc<str>
     }
 }
 
-/// Adds what was set on queues beside their arguments. Without it a FIFO queue of SQS would be
-/// imported as a standard one, and without its policy.
-async fn add_attributes(source: &Definitions, queues: &mut [Value]) -> Result<(), Error> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let names: Vec<_> =
-        queues.iter().map(|queue| (text(&queue["vhost"]), text(&queue["name"]))).collect();
-    let found = source.inspect(move |leader| {
-        let attributes = |(vhost, name): &(String, String)| {
-            let id = leader.dispatcher().topology().queue(vhost, name).ok()?.id;
-            let properties = leader.ledger().settings().get(&vhost::key(vhost));
-            let default = properties.and_then(|table| table.get(VHOST_QUEUE_TYPE)?.as_str());
-            Some((Arc::clone(&leader.ledger().queue(id)?.attributes), default == Some("stream")))
-        };
-        names.iter().map(attributes).collect::<Vec<_>>()
-    });
-    for (queue, found) in queues.iter_mut().zip(found.await?) {
-        let Some((attributes, defaults_to_stream)) = found else { continue };
+/// Adds the SQS attributes and tags of queues.
+async fn add_attributes(source: &Definitions, queues: Vec<Value>) -> Result<Vec<Value>, Error> {
+    let stored = source.stored_attributes(queues.iter().map(queue_name).collect()).await?;
+    let (aws, settings) = (source.aws.clone(), source.broker.settings().borrow().clone());
+    let complete = move |(mut queue, stored): (Value, Option<Arc<Table>>)| {
+        let (vhost, name) = queue_name(&queue);
         // An import would turn a queue without a type into a stream.
-        if defaults_to_stream && queue["arguments"].get("x-queue-type").is_none() {
+        if vhost::default_queue_type(&settings, &vhost) == Some("stream")
+            && queue["arguments"].get("x-queue-type").is_none()
+        {
             queue["arguments"]["x-queue-type"] = "classic".into();
         }
-        let attributes = without_state(Some(attributes));
-        if !attributes.is_empty() {
-            queue["attributes"] = json::object(&attributes);
+        if let (Some(aws), Some(stored), Some(fields)) = (&aws, stored, queue.as_object_mut()) {
+            fields.extend(aws.export_queue(&vhost, &name, &stored));
         }
-    }
-    Ok(())
+        queue
+    };
+    blocking(move || queues.into_iter().zip(stored).map(complete).collect()).await
 }
 
 /// The attributes that define a queue. The others are work under way, which a copy must not resume.

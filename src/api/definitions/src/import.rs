@@ -73,7 +73,7 @@ impl Definitions {
                 plan
             })
             .await?;
-            Ok(Plan { guard: Some(guard), disowned, ..plan })
+            self.plan_queue_attributes(Plan { guard: Some(guard), disowned, ..plan }).await
         })
     }
 
@@ -85,7 +85,7 @@ impl Definitions {
         Box::pin(async move {
             let Plan {
                 mut settings,
-                mut topology,
+                topology,
                 links,
                 aws,
                 mut left_out,
@@ -105,8 +105,7 @@ impl Definitions {
             }
             left_out.extend(apply::apply(self, vec![policies]).await?);
             drop(guard);
-            left_out.extend(aws::screen(self, &mut topology).await?);
-            left_out.extend(apply::apply(self, topology).await?);
+            left_out.extend(self.apply_topology(topology).await?);
             left_out.extend(aws::import(self, &aws).await?);
             left_out.extend(self.define_links(links, user).await?);
             Ok(left_out)

@@ -11,7 +11,7 @@ pub(crate) const CORRECT: &str = "fix it in the definitions and import them agai
 pub(crate) const ADD_SECRETS: &str = "write it into the definitions, or export them with `isthmus definitions export --with-secrets`";
 
 /// An object that the broker refused.
-pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
+pub fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
     let reason = error.to_string();
     let (code, action) = match error {
         CommandError::Inequivalent(_) => (

@@ -52,23 +52,26 @@ mod ownership;
 mod plan;
 mod policy_refusal;
 mod preview;
+mod queue_attributes;
 mod redirections;
 mod restore;
 mod sources;
 mod unknown_fields;
 mod unsupported;
 
-pub use aws::{AwsDefinitions, AwsErrors, AwsSections};
+pub use aws::{AwsDefinitions, AwsErrors, AwsPreviews, AwsSections, QueueName};
 pub use definitions::Definitions;
 pub use document::Document;
 pub use effects::{PolicyChange, effective_definition};
 pub use error::Error;
 pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
 pub use isthmus_upgrade::{Action, Notice};
+pub use left_out::refused;
 pub use links::{FILE_USER, Links};
 pub use ownership::{acts_as, owned_by};
 pub use plan::Plan;
 pub use preview::preview;
+pub use queue_attributes::retention_effect;
 pub use sources::{Sources, Variables};
 pub use unsupported::paused_kind;
 

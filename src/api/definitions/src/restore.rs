@@ -12,7 +12,7 @@ use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
     Creator, Destination, QueueDef, QueueId, SettingKey, SettingKind, Table, TopologyChange,
-    VHOST_QUEUE_TYPE, Value as ModelValue, users,
+    Value as ModelValue, users,
 };
 use serde_json::{Value, json};
 
@@ -145,8 +145,7 @@ fn unstored(value: &Table) -> Option<ShardMap> {
 /// Says that a queue without a type is a classic one, if it would get another type by now.
 fn keep_type(settings: &Settings, vhost: &str, def: &mut QueueDef) {
     const QUEUE_TYPE: &str = "x-queue-type";
-    let properties = settings.get(&vhost::key(vhost));
-    let default = properties.and_then(|properties| properties.get(VHOST_QUEUE_TYPE)?.as_str());
+    let default = vhost::default_queue_type(settings, vhost);
     if def.arguments.get(QUEUE_TYPE).is_none() && default.is_some_and(|kind| kind != "classic") {
         let classic = ModelValue::String("classic".to_owned());
         def.arguments.0.push((QUEUE_TYPE.to_owned(), classic));

@@ -15,7 +15,7 @@ const FIELDS: [(&str, &str); 9] = [
     ("parameters", "vhost component name value"),
     ("global_parameters", "name value"),
     ("exchanges", "vhost name type durable auto_delete internal arguments"),
-    ("queues", "vhost name type durable auto_delete exclusive arguments attributes"),
+    ("queues", "vhost name type durable auto_delete exclusive arguments attributes tags"),
     ("bindings", "vhost source destination destination_type routing_key arguments properties_key"),
 ];
 

@@ -236,3 +236,17 @@ pub trait FirehoseOperations: Send + Sync {
     fn purge_errors(&self) -> Pending<'_, ()>;
     fn delete(&self) -> Pending<'_, ()>;
 }
+
+/// What an import would make of an entry in an AWS section of definitions.
+pub struct PreviewedEntry {
+    /// The entry that an export would have afterwards.
+    pub entry: serde_json::Value,
+    /// Whether a secret changes, which exports do not have.
+    pub replaces_secret: bool,
+}
+
+impl From<serde_json::Value> for PreviewedEntry {
+    fn from(entry: serde_json::Value) -> PreviewedEntry {
+        PreviewedEntry { entry, replaces_secret: false }
+    }
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{
-    AttachMode, ConsumerId, Credit, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+    AttachMode, ConsumerId, Credit, QueueDef, QueueId, QueueOptions, Sequence, SessionId, Table,
 };
 
 use super::Dispatcher;
@@ -133,6 +133,11 @@ impl Dispatcher {
     /// The options of a queue, as its arguments, attributes and policies set them.
     pub fn queue_options(&self, id: QueueId) -> Option<&QueueOptions> {
         self.queues.get(id).map(Queue::options)
+    }
+
+    /// The attributes of a queue, if it has any. The ledger has only those of stored queues.
+    pub fn queue_attributes(&self, id: QueueId) -> Option<&Arc<Table>> {
+        self.queues.get(id)?.attributes()
     }
 
     /// The next message of a queue, unless it is in a page on disk.

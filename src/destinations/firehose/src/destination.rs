@@ -243,9 +243,20 @@ impl Destination {
         let request = serde_json::from_str(settings).map_err(|why| Invalid::of("settings", why))?;
         let (kind, path, config) = only_destination(&request, "DestinationConfiguration")?;
         let mut config = Value::from(config.clone());
-        let place = kind.secret().and_then(|(secret, _)| config.pointer_mut(secret));
-        if let (Some(place), Some(secret)) = (place.filter(|it| text(it).contains(MASK)), secrets) {
-            *place = secret.into();
+        if let (Some((place, address)), Some(secret)) = (kind.secret(), secrets) {
+            // A secret stays with the address that it was given for.
+            let is_same = |old: &Destination| {
+                old.kind == kind && old.masked().0.pointer(address) == config.pointer(address)
+            };
+            let given = config.pointer(place).filter(|given| !given.is_null());
+            let is_kept = given.is_none_or(|given| text(given).contains(MASK));
+            let (parent, name) = place.rsplit_once('/').unwrap_or_default();
+            if is_kept
+                && old.is_none_or(is_same)
+                && let Some(Value::Object(parent)) = config.pointer_mut(parent)
+            {
+                parent.insert(name.to_owned(), secret.into());
+            }
         }
         if !request[MAPPING].is_null() && request[MAPPING] != "standard" {
             return Err(Invalid::of(MAPPING, "expected standard"));

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::common::Object;
 use isthmus_aws::Endpoint;
-use isthmus_broker::Author;
-use isthmus_definitions::{AwsDefinitions, AwsErrors, AwsSections};
-use isthmus_model::{CommandError, Table};
+use isthmus_broker::{Author, User};
+use isthmus_definitions::{
+    AwsDefinitions, AwsErrors, AwsPreviews, AwsSections, Document, LeftOut, QueueName, refused,
+};
+use isthmus_model::{CommandError, Creator, Table};
 use serde_json::Value;
 
 use crate::config::Config;
@@ -48,6 +51,14 @@ pub(super) fn preview(config: &Config, sections: &AwsSections) -> AwsErrors {
     errors.joined()
 }
 
+/// The queues whose SQS attributes a new broker would refuse.
+pub(super) fn preview_queues(document: &Document) -> Vec<LeftOut> {
+    let check = |entry| {
+        Some(refused("queues", entry, &isthmus_aws::preview_queue_definition(entry).err()?))
+    };
+    document.section("queues").iter().filter_map(check).collect()
+}
+
 pub(crate) struct EndpointDefinitions(pub(crate) Endpoint);
 
 impl AwsDefinitions for EndpointDefinitions {
@@ -79,16 +90,56 @@ impl AwsDefinitions for EndpointDefinitions {
         })
     }
 
+    fn preview(&self, sections: &AwsSections) -> AwsPreviews {
+        let given = ByService::of(sections);
+        let previews = ByService {
+            topics: self.0.preview_topics(&given.topics),
+            mobile: self.0.preview_mobile(&given.mobile),
+            kinesis: self.0.preview_kinesis(&given.kinesis),
+            firehose: self.0.preview_firehose(&given.firehose),
+        };
+        previews.joined()
+    }
+
+    fn creator(&self, section: &str, object: &Object) -> Creator {
+        self.0.creator(section, object)
+    }
+
+    fn delete<'a>(
+        &'a self,
+        author: Option<Author>,
+        section: &'a str,
+        object: &'a Object,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        self.0.delete_definition(author, section, object)
+    }
+
+    fn check_user<'a>(
+        &'a self,
+        user: &'a Arc<dyn User>,
+        section: &'a str,
+        entry: &'a Value,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        self.0.check_definition(user, section, entry)
+    }
+
+    fn export_queue(&self, vhost: &str, name: &str, stored: &Table) -> Object {
+        self.0.export_queue(vhost, name, stored)
+    }
+
+    fn import_queue(&self, entry: &Value, old: Option<&Table>) -> Result<Table, CommandError> {
+        self.0.import_queue(entry, old)
+    }
+
+    fn check_queue(&self, vhost: &str, name: &str, set: &Table) -> Result<(), CommandError> {
+        self.0.check_imported_queue(vhost, name, set)
+    }
+
     fn forget_queue(&self, vhost: &Arc<str>, name: &str) {
         self.0.forget_queue(vhost, name);
     }
 
-    fn check_queue<'a>(
-        &'a self,
-        vhost: &'a Arc<str>,
-        name: &'a Arc<str>,
-        attributes: &'a Table,
-    ) -> BoxFuture<'a, Result<(), CommandError>> {
-        self.0.check_imported_queue(vhost, name, attributes)
+    fn refresh_queues(&self, queues: Vec<QueueName>) -> BoxFuture<'_, Result<(), CommandError>> {
+        self.0.refresh_queues(queues)
     }
 }

@@ -1,11 +1,12 @@
 //! A platform application, its ARN and its attributes.
 
 use isthmus_broker::{Environment, Settings};
-use isthmus_model::{SettingKey, SettingKind, Table, Value, utc};
+use isthmus_model::{Creator, SettingKey, SettingKind, Table, Value, utc};
 use isthmus_notify::push::{Credentials, Login, Platform, Provider};
 
 use super::events::Event;
 use crate::common::address::is_account;
+use crate::common::creator;
 use crate::common::error::{Code, Error};
 use crate::common::keys::AccessKeys;
 use crate::sns::attributes::{self, Attributes};
@@ -103,6 +104,7 @@ pub(super) struct Application {
     /// Tells it from an earlier application of the same name.
     pub(super) id: String,
     pub(super) arn: String,
+    pub(super) creator: Creator,
     /// Without the secrets.
     pub(super) attributes: Attributes,
     /// Whose permissions its events need: the text of a [`Subscriber`](crate::common::access::Subscriber).
@@ -150,6 +152,7 @@ impl Application {
             platform: platform(kind)?,
             id: new_id(env),
             arn: format!("arn:aws:sns:{region}:{account}:app/{path}"),
+            creator: Creator::Unknown,
             attributes: Attributes::new(),
             owner: String::new(),
             revision: String::new(),
@@ -176,6 +179,7 @@ impl Application {
             platform: Platform::from_name(key.name.split('/').next()?)?,
             id: text("id")?,
             arn: text("arn")?,
+            creator: creator::read(table),
             attributes: attributes::from_table(table, "attributes")?,
             owner: text("owner")?,
             revision: text("revision")?,
@@ -186,13 +190,14 @@ impl Application {
 
     /// The setting that stores it.
     pub(super) fn setting(&self) -> (SettingKey, Option<Table>) {
-        let texts = [
+        let mut texts = vec![
             ("id", &*self.id),
             ("arn", &self.arn),
             ("owner", &self.owner),
             ("revision", &self.revision),
             ("expires", &self.expires),
         ];
+        texts.extend(creator::field(self.creator));
         let mut table = attributes::to_table(&texts, &[("attributes", &self.attributes)]);
         table.0.push(("sealed".to_owned(), Value::Binary(self.sealed.clone())));
         (self.key.clone(), Some(table))

@@ -91,7 +91,9 @@ impl Actor<'_> {
         region: &str,
         attributes: &Attributes,
     ) -> Result<String, Error> {
-        let blank = Application::new(&self.shared.env, &self.vhost, path, region, &self.account)?;
+        let mut blank =
+            Application::new(&self.shared.env, &self.vhost, path, region, &self.account)?;
+        blank.creator = self.creator();
         let change = self.begin_change().await;
         let existing = self.find_application(path).await?;
         let needs_principal = blank.platform.provider() != Provider::Fcm;
@@ -174,7 +176,7 @@ impl Actor<'_> {
     ) -> Result<String, Error> {
         let change = self.begin_change().await;
         let application = self.application(path).await?;
-        let new = Device::new(&application, &new_id(&self.shared.env), attributes)?;
+        let new = Device::new(&application, &new_id(&self.shared.env), self.creator(), attributes)?;
         let (existing, count) = {
             let mut index = self.shared.sns().mobile.tokens.lock();
             index.follow(settings(self.shared));

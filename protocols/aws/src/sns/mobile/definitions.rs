@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Environment, Settings};
+use isthmus_api::aws::PreviewedEntry;
+use isthmus_broker::{Author, Environment, Settings, secrets};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,11 +21,12 @@ use super::subscriptions::relocated;
 use super::{settings, with_prefix};
 use crate::common::access::{Subscriber, SubscriberDefinition};
 use crate::common::address::Accounts;
-use crate::common::error::{Code, Error};
+use crate::common::creator;
+use crate::common::error::{Code, Error, Previews};
 use crate::common::head::parse_uuid;
 use crate::common::keys::AccessKeys;
 use crate::common::shared::{Options, Shared};
-use crate::sns::attributes::Attributes;
+use crate::sns::attributes::{self, Attributes};
 use crate::sns::changes::Change;
 use crate::sns::management::command_error;
 use crate::sns::topic::DEFAULT_REGION;
@@ -75,40 +77,69 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> MobileSections {
     let (now, mut sections) = (settings(shared), MobileSections::default());
     let is_wanted = |key: &SettingKey| vhost.is_none_or(|vhost| *key.vhost == *vhost);
     for application in Application::all(&now).filter(|one| is_wanted(&one.key)) {
-        let (vhost, platform) = (&*application.key.vhost, application.platform.name());
-        sections[0].push(json!(ApplicationEntry {
-            vhost: vhost.to_owned(),
-            platform: platform.to_owned(),
-            name: application.name().to_owned(),
-            region: Some(application.region().to_owned()),
-            account: Some(shared.accounts.of(vhost).into_owned()),
-            owner: Subscriber::read(&application.owner).and_then(|who| who.export(shared)),
-            attributes: application.attributes.clone(),
-        }));
+        sections[0].push(application_entry(shared, &application));
         let devices = with_prefix(&now, Device::key(&application, ""));
-        sections[1].extend(devices.filter_map(|(key, table)| Device::read(key, table)).map(
-            |device| {
-                json!(EndpointEntry {
-                    vhost: vhost.to_owned(),
-                    platform: platform.to_owned(),
-                    application: application.name().to_owned(),
-                    id: device.id().to_owned(),
-                    attributes: device.attributes.clone(),
-                })
-            },
-        ));
+        let devices = devices.filter_map(|(key, table)| Device::read(key, table));
+        sections[1].extend(devices.map(|device| endpoint_entry(&device)));
     }
     let keys = now.of_kind(SettingKind::Sms).map(|(key, _)| key).filter(|key| is_wanted(key));
     for vhost in keys.map(|key| &*key.vhost).collect::<BTreeSet<_>>() {
-        let numbers = with_prefix(&now, Consent::key(vhost, "+"));
-        let opted_out = numbers.filter(|(_, table)| Consent::read(table).is_opted_out);
-        sections[2].push(json!(SmsEntry {
-            vhost: vhost.to_owned(),
-            attributes: sms::attributes_of(&now, vhost),
-            opted_out: opted_out.map(|(key, _)| key.name.to_string()).collect(),
-        }));
+        sections[2].push(json!(sms_entry(&now, vhost)));
     }
     sections
+}
+
+fn application_entry(shared: &Shared, application: &Application) -> Value {
+    let vhost = &*application.key.vhost;
+    json!(ApplicationEntry {
+        vhost: vhost.to_owned(),
+        platform: application.platform.name().to_owned(),
+        name: application.name().to_owned(),
+        region: Some(application.region().to_owned()),
+        account: Some(shared.accounts.of(vhost).into_owned()),
+        owner: Subscriber::read(&application.owner).and_then(|who| who.export(shared)),
+        attributes: application.attributes.clone(),
+    })
+}
+
+fn endpoint_entry(device: &Device) -> Value {
+    let mut path = device.key.name.split('/').map(str::to_owned);
+    let [platform, application, id] = [(); 3].map(|()| path.next().unwrap_or_default());
+    let (vhost, attributes) = (device.key.vhost.to_string(), device.attributes.clone());
+    json!(EndpointEntry { vhost, platform, application, id, attributes })
+}
+
+fn sms_entry(settings: &Settings, vhost: &str) -> SmsEntry {
+    let numbers = with_prefix(settings, Consent::key(vhost, "+"));
+    let opted_out = numbers.filter(|(_, table)| Consent::read(table).is_opted_out);
+    SmsEntry {
+        vhost: vhost.to_owned(),
+        attributes: sms::attributes_of(settings, vhost),
+        opted_out: opted_out.map(|(key, _)| key.name.to_string()).collect(),
+    }
+}
+
+/// What an import would make of each entry.
+pub(crate) fn preview(
+    shared: &Shared,
+    [applications, endpoints, sms]: &MobileSections,
+) -> [Previews; 3] {
+    let (Shared { env, accounts, keys, .. }, now) = (shared, settings(shared));
+    let mut planner =
+        Planner::new(env, now.clone(), accounts, &shared.sns().options, Some(&**keys));
+    planner.is_preview = true;
+    let application = |entry| {
+        let new = planner.application(entry).map_err(command_error)?;
+        let old = Application::find(&now, &new.key.vhost, &new.key.name);
+        let replaces_secret = old.is_some_and(|old| old.secrets(&**keys) != new.secrets(&**keys));
+        Ok(PreviewedEntry { entry: application_entry(shared, &new), replaces_secret })
+    };
+    let applications = applications.iter().map(application).collect();
+    let endpoint =
+        |entry| Ok(endpoint_entry(&planner.endpoint(entry).map_err(command_error)?).into());
+    let endpoints = endpoints.iter().map(endpoint).collect();
+    let of_sms = |entry| Ok(json!(planner.sms(entry).map_err(command_error)?).into());
+    [applications, endpoints, sms.iter().map(of_sms).collect()]
 }
 
 /// Imports what is valid. It never opts a number in.
@@ -144,13 +175,18 @@ pub fn preview_mobile_definitions(
 /// The settings that change. The order of the keys puts applications before their endpoints.
 type Planned = BTreeMap<SettingKey, Option<Table>>;
 
+/// Plans an entry, or says why it is refused.
+type Reader<'p> = fn(&mut Planner<'p>, &Value) -> Option<Error>;
+
 struct Planner<'p> {
     env: &'p Environment,
     settings: Settings,
     accounts: &'p Accounts,
     captures: bool,
-    /// `None` in a preview, which assumes that roles exist.
+    /// `None` without a broker.
     keys: Option<&'p dyn AccessKeys>,
+    /// A preview assumes that roles exist.
+    is_preview: bool,
     /// Those that exist, and those of the entries so far.
     applications: BTreeMap<SettingKey, Application>,
     endpoint_count: usize,
@@ -168,15 +204,30 @@ impl<'p> Planner<'p> {
         let applications = Application::all(&settings).map(|one| (one.key.clone(), one)).collect();
         let endpoint_count = settings.of_kind(SettingKind::PlatformEndpoint).count();
         let (captures, planned) = (options.mobile.capture, Planned::new());
-        Planner { env, settings, accounts, captures, keys, applications, endpoint_count, planned }
+        let is_preview = keys.is_none();
+        Planner {
+            env,
+            settings,
+            accounts,
+            captures,
+            keys,
+            is_preview,
+            applications,
+            endpoint_count,
+            planned,
+        }
     }
 
     fn plan(mut self, sections: &MobileSections) -> (Planned, MobileErrors) {
         let mut errors = MobileErrors::default();
-        let readers = [Planner::application, Planner::endpoint, Planner::sms];
+        let readers: [Reader<'p>; 3] = [
+            |planner, entry| planner.application(entry).err(),
+            |planner, entry| planner.endpoint(entry).err(),
+            |planner, entry| planner.sms(entry).err(),
+        ];
         for ((entries, errors), read) in sections.iter().zip(&mut errors).zip(readers) {
             for (at, entry) in entries.iter().enumerate() {
-                errors.extend(read(&mut self, entry).err().map(|error| (at, command_error(error))));
+                errors.extend(read(&mut self, entry).map(|error| (at, command_error(error))));
             }
         }
         (self.planned, errors)
@@ -189,7 +240,7 @@ impl<'p> Planner<'p> {
         }
     }
 
-    fn application(&mut self, entry: &Value) -> Result<(), Error> {
+    fn application(&mut self, entry: &Value) -> Result<Application, Error> {
         let mut entry = ApplicationEntry::deserialize(entry).map_err(invalid)?;
         let (account, path) =
             (self.accounts.of(&entry.vhost), format!("{}/{}", entry.platform, entry.name));
@@ -199,6 +250,8 @@ impl<'p> Planner<'p> {
             Some(existing) => old = existing.clone(),
             None => check_room(self.applications.len(), APPLICATIONS_MAX, "platform applications")?,
         }
+        old.creator = creator::imported(Some(old.creator));
+        entry.attributes.retain(|_, value| value != secrets::MASK);
         for event in Event::ALL {
             let Some(arn) = entry.attributes.get_mut(event.attribute()) else { continue };
             if entry.owner.is_none() {
@@ -214,40 +267,49 @@ impl<'p> Planner<'p> {
         }
         let mut new = old.with(self.env, self.keys, self.captures, &entry.attributes)?;
         let created_ms = |vhost: &str, name: &str| {
-            self.keys.map_or(Some(0), |keys| Some(keys.role(vhost, name)?.created_ms))
+            let role = self.keys.and_then(|keys| keys.role(vhost, name));
+            role.map(|role| role.created_ms).or(self.is_preview.then_some(0))
         };
         let owner = entry.owner.map(|owner| Subscriber::import(owner, created_ms)).transpose()?;
         new.owner = owner.map(|owner| owner.text()).unwrap_or_default();
         self.add(new.setting());
-        self.applications.insert(new.key.clone(), new);
-        Ok(())
+        self.applications.insert(new.key.clone(), new.clone());
+        Ok(new)
     }
 
-    fn endpoint(&mut self, entry: &Value) -> Result<(), Error> {
+    fn endpoint(&mut self, entry: &Value) -> Result<Device, Error> {
         let entry = EndpointEntry::deserialize(entry).map_err(invalid)?;
         let key =
             Application::key(&entry.vhost, &format!("{}/{}", entry.platform, entry.application));
         let missing = || Error::new(Code::NOT_FOUND, "its platform application does not exist");
         let application = self.applications.get(&key).ok_or_else(missing)?;
         parse_uuid(&entry.id).ok_or_else(|| invalid("id must be a UUID in lower case"))?;
-        let device = Device::new(application, &entry.id, &entry.attributes)?;
-        if self.settings.get(&device.key).is_none() {
+        let old = Device::find(&self.settings, application, &entry.id).map(|old| old.creator);
+        let device =
+            Device::new(application, &entry.id, creator::imported(old), &entry.attributes)?;
+        if old.is_none() {
             check_room(self.endpoint_count, ENDPOINTS_MAX, "platform endpoints")?;
             self.endpoint_count += 1;
         }
         self.add(device.setting());
-        Ok(())
+        Ok(device)
     }
 
     /// A mistake does not keep the other numbers from opting out.
-    fn sms(&mut self, entry: &Value) -> Result<(), Error> {
+    fn sms(&mut self, entry: &Value) -> Result<SmsEntry, Error> {
         let SmsEntry { vhost, attributes, opted_out } = SmsEntry::deserialize(entry)
             .map_err(|_| invalid("expected attributes and opted_out"))?;
         let numbers: Vec<_> = opted_out.iter().map(|text| sms::phone_number(text)).collect();
+        let mut after = sms_entry(&self.settings, &vhost);
         for number in numbers.iter().flatten() {
-            self.planned.extend(sms::opt_out_setting(&self.settings, &vhost, number));
+            let setting = sms::opt_out_setting(&self.settings, &vhost, number);
+            after.opted_out.extend(setting.iter().map(|(key, _)| key.name.to_string()));
+            self.planned.extend(setting);
         }
-        self.add(sms::attributes_setting(&vhost, &Attributes::new(), &attributes)?);
-        numbers.into_iter().try_for_each(|number| number.map(drop))
+        let (key, table) = sms::attributes_setting(&vhost, &Attributes::new(), &attributes)?;
+        let stored = table.as_ref().and_then(|table| attributes::from_table(table, "attributes"));
+        after.attributes = stored.unwrap_or_default();
+        self.add((key, table));
+        numbers.into_iter().try_for_each(|number| number.map(drop)).map(|()| after)
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use isthmus_broker::Settings;
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{Creator, SettingKey, SettingKind, Table};
 use isthmus_notify::push::Platform;
 
 use super::application::{Application, ENABLED, enabled, invalid_attribute};
 use crate::common::body_md5::md5_of;
+use crate::common::creator;
 use crate::common::error::Error;
 use crate::sns::attributes::{self, Attributes};
 use crate::sns::invalid;
@@ -21,6 +22,7 @@ const USER_DATA_BYTES_MAX: usize = 2_048;
 pub(super) struct Device {
     /// Its name is `PLATFORM/NAME/ID`.
     pub(super) key: SettingKey,
+    pub(super) creator: Creator,
     pub(super) attributes: Attributes,
 }
 
@@ -35,9 +37,10 @@ impl Device {
     pub(super) fn new(
         of: &Application,
         id: &str,
+        creator: Creator,
         attributes: &Attributes,
     ) -> Result<Device, Error> {
-        let blank = Device { key: Device::key(of, id), attributes: Attributes::new() };
+        let blank = Device { key: Device::key(of, id), creator, attributes: Attributes::new() };
         let device = blank.with(of.platform, attributes)?;
         if device.token().is_empty() {
             return Err(invalid("Token Reason: cannot be empty"));
@@ -51,12 +54,17 @@ impl Device {
     }
 
     pub(super) fn read(key: &SettingKey, table: &Table) -> Option<Device> {
-        Some(Device { key: key.clone(), attributes: attributes::from_table(table, "attributes")? })
+        let attributes = attributes::from_table(table, "attributes")?;
+        Some(Device { key: key.clone(), creator: creator::read(table), attributes })
     }
 
     /// The setting that stores it.
     pub(super) fn setting(&self) -> (SettingKey, Option<Table>) {
-        (self.key.clone(), Some(attributes::to_table(&[], &[("attributes", &self.attributes)])))
+        let creator = creator::field(self.creator);
+        (
+            self.key.clone(),
+            Some(attributes::to_table(creator.as_slice(), &[("attributes", &self.attributes)])),
+        )
     }
 
     pub(super) fn id(&self) -> &str {
@@ -86,7 +94,7 @@ impl Device {
             _ => Err(invalid_attribute(format!("Invalid attribute name: {name}"))),
         };
         let attributes = attributes::changed(&self.attributes, changes, &check)?;
-        Ok(Device { key: self.key.clone(), attributes })
+        Ok(Device { key: self.key.clone(), creator: self.creator, attributes })
     }
 
     /// What GetEndpointAttributes answers.

@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 pub(super) use self::capture::capture_mail;
 pub(crate) use self::changes::renew_secrets;
 pub use self::definitions::{MobileErrors, MobileSections, preview_mobile_definitions};
-pub(crate) use self::definitions::{export, import};
+pub(crate) use self::definitions::{export, import, preview};
 pub use self::grants::Grant;
 pub(super) use self::operations::operate;
 pub(crate) use self::outbox::DirectDeliveries;

@@ -108,16 +108,51 @@ fn masked_value(component: &str, table: &Table) -> Value {
     }
 }
 
-/// `value` with the secrets of `before` in place of its masks.
+/// A parameter's value as it may be shown.
+pub(crate) fn masked(component: &str, value: Value) -> Value {
+    masked_value(component, &table(value))
+}
+
+/// `value` with the secrets of `before` where it masks or omits them.
 ///
 /// # Errors
 /// As [`secrets::completed`].
-pub(crate) fn completed(component: &str, value: Value, before: Value) -> Result<Value, String> {
+pub(crate) fn completed(component: &str, mut value: Value, before: Value) -> Result<Value, String> {
     if !secrets::is_in_component(component) {
         return Ok(value);
     }
-    let completed = secrets::completed(&convert::value(value), Some(&convert::value(before)))?;
-    Ok(convert::json(&completed))
+    let (shown, before) = (masked(component, before.clone()), convert::value(before));
+    let complete =
+        |value: &Value| secrets::completed(&convert::value(value.clone()), Some(&before));
+    for (key, hidden) in shown.as_object().filter(|_| value.is_object()).into_iter().flatten() {
+        let Some(field) = with_mask(&value[key], hidden) else { continue };
+        let mut candidate = value.clone();
+        candidate[key] = field;
+        // Otherwise the server or the user has changed, and the old secret is not theirs.
+        if complete(&candidate).is_ok() {
+            value = candidate;
+        }
+    }
+    Ok(convert::json(&complete(&value)?))
+}
+
+/// A field with the mask that `hidden` has, if it omits that secret. A header that is left out is
+/// removed, because nearly every header counts as a secret.
+fn with_mask(given: &Value, hidden: &Value) -> Option<Value> {
+    match (given, hidden) {
+        (Value::Null, _) if hidden == secrets::MASK => Some(hidden.clone()),
+        (Value::String(uri), Value::String(old)) => {
+            let password = format!(":{}@", secrets::MASK);
+            let (login, _) = old.split_once(&password)?;
+            let server = uri.strip_prefix(login)?.strip_prefix('@')?;
+            Some(format!("{login}{password}{server}").into())
+        }
+        (Value::Array(uris), Value::Array(old)) => {
+            let masked = |uri: &Value| old.iter().find_map(|old| with_mask(uri, old));
+            Some(uris.iter().map(|uri| masked(uri).unwrap_or_else(|| uri.clone())).collect())
+        }
+        _ => None,
+    }
 }
 
 /// Refuses components that cannot be told from the name of a parameter.

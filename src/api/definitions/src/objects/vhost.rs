@@ -2,6 +2,7 @@
 //! deletion.
 
 use isthmus_api::vhosts::{VhostDefinition, VhostMetadata};
+use isthmus_broker::Settings;
 use isthmus_model::{
     SettingKey, SettingKind, Table, VHOST_PROTECTED, VHOST_QUEUE_TYPE, Value as ModelValue,
 };
@@ -39,6 +40,11 @@ pub fn check_name(vhost: &str) -> Result<(), Error> {
 /// The setting that has the properties of `vhost`.
 pub fn key(vhost: &str) -> SettingKey {
     SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "")
+}
+
+/// The type of the queues that are declared without one, unless that is classic.
+pub(crate) fn default_queue_type<'s>(settings: &'s Settings, vhost: &str) -> Option<&'s str> {
+    settings.get(&key(vhost))?.get(VHOST_QUEUE_TYPE)?.as_str()
 }
 
 /// The description of a virtual host that has none of its own.

@@ -141,18 +141,8 @@ async fn retention(
     // The handler refuses a shorter period.
     let seconds = seconds.and_then(|it| u32::try_from(it).ok()).filter(|it| *it >= 60);
     let found = api.inspect(move |leader| {
-        let queue = leader.dispatcher().topology().queue(&vhost, &name).ok();
-        let id = queue.filter(|queue| !queue.def.is_stream())?.id;
         let age = std::time::Duration::from_secs(seconds?.into());
-        let (count, is_exact) = leader.dispatcher().older_than(leader.ledger(), id, age);
-        let (discarded, at_risk) = if is_exact { (count, 0) } else { (0, count) };
-        (count > 0).then(|| QueueEffect {
-            vhost,
-            name,
-            discarded,
-            at_risk,
-            ..QueueEffect::default()
-        })
+        isthmus_definitions::retention_effect(leader, vhost, name, age)
     });
     Ok(PolicyEffects::of(Vec::from_iter(found.await?)))
 }
