@@ -75,6 +75,13 @@ def test_removing_personal_data(follow):
     follow(ROOT / "docs" / "guides" / "remove-personal-data.md")
 
 
+def test_deploying_definitions_from_git(follow, tmp_path):
+    (tmp_path / "gitconfig").write_text("[user]\nname = test\nemail = test@localhost\n")
+    guide = (ROOT / "docs" / "guides" / "deploy-from-git.md").read_text()
+    (tmp_path / "guide.md").write_text(f"```sh\nexport GIT_CONFIG_GLOBAL=$PWD/gitconfig\n```\n{guide}")
+    follow(tmp_path / "guide.md")
+
+
 def test_replies_from_a_cloud_service(follow):
     follow(ROOT / "docs" / "guides" / "cloud-replies.md")
 
