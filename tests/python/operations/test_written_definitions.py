@@ -13,7 +13,7 @@ from test_mqtt import api
 
 HUSH = "hush-hush"
 SETTINGS = {"aws.sns.targets": "127.0.0.1", "aws.sns.capture": True, "aws.firehose.targets": "127.0.0.1",
-            "aws.firehose.s3.endpoint": "http://127.0.0.1:9"}
+            "aws.firehose.s3_endpoint": "http://127.0.0.1:9", "aws.firehose.buckets": "errors"}
 BUCKET = {"BucketARN": "arn:aws:s3:::errors", "RoleARN": "arn:aws:iam::000000000000:role/firehose"}
 ALLOW = {"Statement": [{"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}]}
 TRUST = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "*"}}]}
