@@ -7,9 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_broker::{Author, Client, Environment, Settings, Unrestricted, User, decide};
+use isthmus_contract::Command;
 use isthmus_model::shards::{NewSuperStream, OPEN_SHARDS_MAX, Shard, ShardMap};
 use isthmus_model::stream::StreamOp;
-use isthmus_model::{Action, CommandError, QueueId, Resource, SettingKey, SettingKind};
+use isthmus_model::{
+    Action, CommandError, Creator, QueueId, Resource, SettingKey, SettingKind, TopologyChange,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -196,7 +199,19 @@ async fn client_of(
 ) -> Result<Client, CommandError> {
     let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
     author.into_iter().for_each(|author| client.act_for(author));
+    client.declare_as(Creator::Operator, true);
     Ok(client)
+}
+
+/// Declares the exchange of a stream again, which makes a stream of an earlier release the operator's.
+async fn adopt(shared: &Shared, client: &Client, key: &SettingKey) -> Result<(), CommandError> {
+    let SettingKey { vhost, name, .. } = key.clone();
+    let found = shared.broker.inspect(move |leader| {
+        leader.dispatcher().topology().exchange(&vhost, &name).ok().map(|def| (**def).clone())
+    });
+    let Some(def) = found.await.ok_or(CommandError::NotLeader)? else { return Ok(()) };
+    let change = TopologyChange::DeclareExchange(def);
+    client.ask(|token| Command::Topology { token, change }).await.map(drop)
 }
 
 impl StreamEntry {
@@ -402,6 +417,9 @@ async fn import_stream(
         Some((old, _)) => (map != *old).then(|| StreamOp::SetShards(Box::new(map))),
     };
     let value = existing.is_none_or(|(_, old)| attributes != *old).then(|| to_setting(&attributes));
+    if existing.is_some() {
+        adopt(shared, &client, &key).await?;
+    }
     let broker = shared.broker.clone();
     let storing = async move {
         if let Some(op) = op {
