@@ -270,7 +270,8 @@ mod tests {
     const ACCOUNT: &str = "123456789012";
 
     fn imported(attributes: Value, old: Option<&Table>) -> Result<Table, CommandError> {
-        import(ACCOUNT, &json!({ "name": "q.fifo", "attributes": attributes }), old, 7)
+        let entry = Value::from_iter([("name", "q.fifo".into()), ("attributes", attributes)]);
+        import(ACCOUNT, &entry, old, 7)
     }
 
     fn exported(stored: &Table) -> Value {
