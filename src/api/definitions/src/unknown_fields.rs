@@ -9,7 +9,10 @@ const FIELDS: [(&str, &str); 9] = [
         "vhosts",
         "name description tags default_queue_type metadata limits tracing protected_from_deletion",
     ),
-    ("users", "name password password_hash hashing_algorithm tags loopback_only limits"),
+    (
+        "users",
+        "name password password_hash hashing_algorithm tags loopback_only limits team team_limits",
+    ),
     ("permissions", "user vhost configure write read publish subscribe topic_exchange"),
     ("topic_permissions", "user vhost exchange write read"),
     ("parameters", "vhost component name value"),

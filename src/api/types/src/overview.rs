@@ -17,6 +17,20 @@ pub struct CurrentUser {
     pub tags: Vec<String>,
     /// False for a user of another login backend.
     pub is_internal_user: bool,
+    /// Where a policymaker who is not an administrator manages application users.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub teams: Vec<OwnTeam>,
+}
+
+/// A virtual host, with the widest patterns that the user can grant in it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct OwnTeam {
+    pub vhost: String,
+    /// How the names of new users must begin.
+    pub user_prefix: String,
+    pub configure: String,
+    pub write: String,
+    pub read: String,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -1,5 +1,7 @@
 //! Users, with their permissions, limits and access keys, and the key ring.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Value, json};
@@ -10,19 +12,29 @@ use crate::lenient::{flag, object};
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct User {
     pub name: String,
-    /// Empty for a user without a password.
+    /// Empty for a user without a password, and unless an administrator asks.
     pub password_hash: String,
     pub hashing_algorithm: String,
     pub tags: Vec<String>,
     /// The user may log in only from the broker's machine.
     pub loopback_only: bool,
+    /// The limits that an administrator has set.
     pub limits: Limits,
+    /// The virtual host whose policymakers manage this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The limits that they have set. The lower of the two applies.
+    #[serde(default, skip_serializing_if = "Object::is_empty")]
+    pub team_limits: Limits,
     /// With `with_vhosts=true`: the virtual hosts in which the user has permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vhosts: Option<Vec<String>>,
+    /// For a policymaker, instead of `password_hash`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_password: Option<bool>,
 }
 
-/// RabbitMQ's fields, and `loopback_only`.
+/// RabbitMQ's fields, and some of our own.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({ "password": "correct horse", "tags": "monitoring" }))]
 pub struct PutUser {
@@ -49,6 +61,16 @@ pub struct PutUser {
     pub loopback_only: Option<bool>,
     #[serde(default, deserialize_with = "object", skip_serializing_if = "Object::is_empty")]
     pub limits: Object,
+    /// The virtual host whose policymakers manage this user; empty for none. Unchanged if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// Replaces the limits that its team has set. From a policymaker, `limits` means the same.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team_limits: Option<Object>,
+    /// Permissions to set, by virtual host. If one is refused, the user is not stored either. Not
+    /// used in definitions.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub permissions: BTreeMap<String, SetPermission>,
 }
 
 /// A list, or one string separated by commas.
@@ -74,6 +96,13 @@ fn tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>
 pub struct SetUserTags {
     /// All tags of the user.
     pub tags: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "team": "/" }))]
+pub struct SetUserTeam {
+    /// The virtual host whose policymakers manage the user; empty for none.
+    pub team: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -281,7 +310,11 @@ pub type Limits = Object;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct UserLimits {
     pub user: String,
+    /// The limits that apply.
     pub value: Limits,
+    /// The names of those whose value its team has set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_by_team: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

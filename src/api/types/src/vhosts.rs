@@ -63,4 +63,19 @@ pub struct PutVhost {
 pub struct VhostLimits {
     pub vhost: String,
     pub value: Limits,
+    /// With `with_usage=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<VhostUsage>,
+}
+
+/// What counts towards the limits of a virtual host.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct VhostUsage {
+    pub connections: u64,
+    pub queues: u64,
+    /// The size of its messages, including those in the trash.
+    pub bytes: u64,
+    pub trash_bytes: u64,
+    /// Whether `max-bytes` is reached.
+    pub publishers_refused: bool,
 }

@@ -26,8 +26,11 @@ type VhostAndUser = (Arc<str>, Arc<str>);
 pub struct Directory {
     users: HashTrieMapSync<Arc<str>, Arc<User>>,
     permissions: HashTrieMapSync<VhostAndUser, Arc<Permission>>,
+    /// How many permissions each virtual host has, if it has any.
+    permission_counts: HashTrieMapSync<Arc<str>, usize>,
     topics: HashTrieMapSync<VhostAndUser, Arc<TopicPermission>>,
     user_limits: HashTrieMapSync<Arc<str>, Limits>,
+    team_limits: HashTrieMapSync<Arc<str>, Limits>,
     vhost_limits: HashTrieMapSync<Arc<str>, Limits>,
     access_keys: HashTrieMapSync<Arc<str>, Arc<StoredAccessKey>>,
     identities: HashTrieMapSync<Arc<str>, Arc<Identity>>,
@@ -126,9 +129,12 @@ impl Directory {
         match key.kind {
             SettingKind::User => {
                 self.users.remove_mut(&key.name);
+                self.team_limits.remove_mut(&key.name);
             }
             SettingKind::Permission => {
-                self.permissions.remove_mut(&vhost_and_user());
+                if self.permissions.remove_mut(&vhost_and_user()) {
+                    self.count_permissions(&key.vhost, -1);
+                }
             }
             SettingKind::TopicPermission => {
                 self.topics.remove_mut(&vhost_and_user());
@@ -179,7 +185,14 @@ impl Directory {
         let name = || Arc::clone(&key.name);
         let vhost_and_user = || (Arc::clone(&key.vhost), name());
         match key.kind {
-            SettingKind::User => self.users.insert_mut(name(), Arc::new(User::read(table)?)),
+            SettingKind::User => {
+                let user = User::read(table)?;
+                if let Some(team) = user.team.as_ref().filter(|team| !team.limits.is_empty()) {
+                    let limits = Limits::read(&team.limits_table(), &Limits::OF_USERS)?;
+                    self.team_limits.insert_mut(name(), limits);
+                }
+                self.users.insert_mut(name(), Arc::new(user));
+            }
             SettingKind::Permission => {
                 let permission = match &*last {
                     Some((source, permission)) if source == table => Arc::clone(permission),
@@ -187,6 +200,7 @@ impl Directory {
                 };
                 *last = Some((Arc::clone(table), Arc::clone(&permission)));
                 self.permissions.insert_mut(vhost_and_user(), permission);
+                self.count_permissions(&key.vhost, 1);
             }
             SettingKind::TopicPermission => {
                 let read = TopicPermission::read(table, &key.name, &key.vhost)?;
@@ -229,6 +243,18 @@ impl Directory {
             | SettingKind::ComponentParameter => {}
         }
         Ok(())
+    }
+
+    fn count_permissions(&mut self, vhost: &Arc<str>, change: isize) {
+        let before = self.permission_counts.get(vhost).copied().unwrap_or_default();
+        match before.saturating_add_signed(change) {
+            0 => _ = self.permission_counts.remove_mut(vhost),
+            count => self.permission_counts.insert_mut(Arc::clone(vhost), count),
+        }
+    }
+
+    pub(crate) fn vhosts_with_permissions(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.permission_counts.keys()
     }
 
     /// Checks that `table` is valid for a setting of `key`'s kind, its patterns included. Kinds that
@@ -316,8 +342,13 @@ impl Directory {
         self.roles.get(&(Arc::from(vhost), Arc::from(name)))
     }
 
-    /// The limits of a user.
+    /// The limits of a user: the lower of an administrator's and its team's.
     pub fn user_limits(&self, user: &str) -> Limits {
+        self.administrators_limits(user).and(limits_of(&self.team_limits, user))
+    }
+
+    /// The limits that an administrator has set for a user.
+    pub fn administrators_limits(&self, user: &str) -> Limits {
         limits_of(&self.user_limits, user)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Settings hold each policy as compact text.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 pub use isthmus_iam::{Identity, Role};
@@ -197,31 +198,31 @@ pub fn check_queue_policy(given: &Json) -> Result<(), FormError> {
     }
 }
 
-/// A role that no longer trusts `user`, or a subscription that is no longer the user's; `None` if
-/// the setting does not name the user. A later user with the same name must inherit neither.
-pub fn without_user(setting: &Table, user: &str) -> Option<Table> {
+/// A role that no longer trusts `users`, or a subscription that is no longer theirs; `None` if
+/// the setting names none of them. A later user with the same name must inherit neither.
+pub fn without_users(setting: &Table, users: &HashSet<String>) -> Option<Table> {
     let (field, value) = if let Ok(subscriber) = text(setting, "subscriber").map(parsed) {
-        let is_own = subscriber["user"] == user || subscriber["assumed"]["by"] == user;
+        let names = [&subscriber["user"], &subscriber["assumed"]["by"]];
+        let is_own = names.iter().filter_map(|name| name.as_str()).any(|name| users.contains(name));
         is_own.then(|| entry("subscriber", ""))?
     } else {
-        entry(TRUST, policy_without_user(text(setting, TRUST).ok()?, user)?)
+        entry(TRUST, policy_without_users(text(setting, TRUST).ok()?, users)?)
     };
     let mut changed = setting.clone();
     changed.0.iter_mut().find(|(name, _)| *name == field)?.1 = value;
     Some(changed)
 }
 
-/// A trust or resource policy that no longer allows `user` anything by name; `None` if it never did.
-pub fn policy_without_user(policy: &str, user: &str) -> Option<String> {
-    let (mut policy, end) = (parsed(policy), format!(":user/{user}"));
-    let mut is_named = false;
+/// A trust or resource policy that no longer allows `users` anything by name; `None` if it never did.
+pub fn policy_without_users(policy: &str, users: &HashSet<String>) -> Option<String> {
+    let (mut policy, mut is_named) = (parsed(policy), false);
     for statement in items(policy.get_mut("Statement")?) {
         // An exception from a denial is a grant too.
         let granted =
             if statement["Effect"] == "Allow" { "/Principal/AWS" } else { "/NotPrincipal/AWS" };
         for arn in statement.pointer_mut(granted).into_iter().flat_map(items) {
             if let Json::String(arn) = arn
-                && arn.ends_with(&end)
+                && arn.split_once(":user/").is_some_and(|(_, user)| users.contains(user))
             {
                 arn.push_str(DELETED_SUFFIX);
                 is_named = true;

@@ -7,6 +7,7 @@
 //! - [`Authenticator`]: verifies passwords, expensive hashes on dedicated threads.
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
 //!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`], [`Http`].
+//! - [`Team`]: which users and permissions a policymaker may change.
 //! - [`Devices`]: permission templates for certificates, and blocked devices.
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
 //! - [`single_sign_on`]: logins to the console by OpenID Connect.
@@ -21,6 +22,7 @@ mod authenticator;
 mod backend;
 mod cipher;
 mod compact_pattern;
+mod containment;
 mod devices;
 mod directory;
 mod exchanges;
@@ -40,6 +42,7 @@ mod password_file;
 mod remote;
 pub mod single_sign_on;
 mod stamp;
+mod team;
 mod topic_filters;
 mod user;
 mod wildcards;
@@ -62,6 +65,7 @@ pub use outage::{Impact, Outage};
 pub use password::{GeneratedPassword, HashCost, HashError, HashMemory, Hashing, PasswordHash};
 pub use password_file::{FilePassword, LineError, PasswordFile};
 pub use stamp::Stamp;
+pub use team::{Membership, Team};
 pub use topic_filters::TopicFilters;
 pub use user::{
     FormError, GUEST, LOCAL_ADMIN, Limits, Patterns, Permission, TopicPermission, User,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
 use crate::failures::Failures;
-use crate::{Devices, LOCAL_ADMIN, LoginClass, Outage};
+use crate::{Devices, LOCAL_ADMIN, LoginClass, Outage, SharedDirectory};
 
 /// Authenticates clients: asks each backend in order until one accepts. That backend also decides
 /// what the user may do.
@@ -89,15 +89,16 @@ impl Authenticate for Logins {
         let (failures, devices) = (self.failures.clone(), self.devices.clone());
         let has_fallback = self.has_anonymous_fallback;
         Box::pin(async move {
-            match devices.and_then(|devices| devices.log_in(&credentials, &peer).transpose()) {
+            match devices.as_ref().and_then(|it| it.log_in(&credentials, &peer).transpose()) {
                 Some(Ok(device)) => return Ok(device),
                 Some(Err(why)) => return refuse(&credentials, &peer, why, false),
                 None => {}
             }
+            let backends = (&*backends, devices.as_ref().map(|devices| &devices.directory));
             let ask = |class| {
                 within(
                     timeout,
-                    ask_all(&backends, &credentials, &peer, class, has_fallback, timeout),
+                    ask_all(backends, &credentials, &peer, class, has_fallback, timeout),
                 )
             };
             let Some(failures) = failures else { return ask(LoginClass::Management).await };
@@ -150,8 +151,25 @@ async fn ask_one(
     })
 }
 
+/// Whether a login may not get the name of `user`.
+fn is_reserved(
+    user: &dyn User,
+    credentials: &Credentials,
+    directory: Option<&SharedDirectory>,
+) -> bool {
+    let name = &**user.name();
+    let is_teams = || directory.is_some_and(|directory| directory.load().is_team_name(name));
+    match (user.is_internal(), credentials) {
+        (true, Credentials::Password { .. }) => false,
+        // A team must not share sessions with somebody else, or limit them.
+        (true, _) => is_teams(),
+        // The audit log must not attribute their changes to the local credential.
+        (false, _) => name == LOCAL_ADMIN || is_teams(),
+    }
+}
+
 async fn ask_all(
-    backends: &[Box<dyn Backend>],
+    (backends, directory): (&[Box<dyn Backend>], Option<&SharedDirectory>),
     credentials: &Credentials,
     peer: &Peer,
     class: LoginClass,
@@ -168,8 +186,7 @@ async fn ask_all(
         let deadline = end - end.saturating_duration_since(Instant::now()) / 5;
         let attempt = ask_one(&**backend, credentials, peer, class, deadline);
         let Refusal { why, kind } = match attempt.await {
-            // The audit log must not attribute its changes to the local credential.
-            Ok(user) if **user.name() == *LOCAL_ADMIN && !user.is_internal() => {
+            Ok(user) if is_reserved(&*user, credentials, directory) => {
                 Refusal::unknown("the name is reserved")
             }
             Ok(user) => return Ok(user),

@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::compact_pattern::CompactPattern;
 use crate::devices::is_one_level;
 use crate::topic_filters::{Grant, Grants, TopicFilters};
-use crate::{PasswordHash, Stamp};
+use crate::{Membership, PasswordHash, Stamp};
 
 /// A field of a setting is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -56,12 +56,20 @@ pub struct User {
     pub loopback_only: bool,
     /// What its logins depend on.
     pub stamp: Stamp,
+    /// Set if a team manages it.
+    pub team: Option<Box<Membership>>,
 }
 
 impl User {
     /// A user without an ID, as those of earlier releases are.
     pub fn new(password_hash: PasswordHash, tags: Vec<String>, loopback_only: bool) -> User {
-        User { stamp: Stamp::new(0, &password_hash), password_hash, tags, loopback_only }
+        User {
+            stamp: Stamp::new(0, &password_hash),
+            password_hash,
+            tags,
+            loopback_only,
+            team: None,
+        }
     }
 
     /// Reads a setting of kind [`User`](isthmus_model::SettingKind::User).
@@ -82,7 +90,8 @@ impl User {
             Some(_) => return Err(FormError::new("tags", "must be a list of words")),
         };
         let loopback_only = matches!(table.get("loopback_only"), Some(Value::Bool(true)));
-        Ok(User { stamp: Stamp::read(table, &password_hash), password_hash, tags, loopback_only })
+        let (stamp, team) = (Stamp::read(table, &password_hash), Membership::read(table)?);
+        Ok(User { stamp, password_hash, tags, loopback_only, team: team.map(Box::new) })
     }
 
     /// Whether a tag lets the user into the management API.
@@ -104,6 +113,7 @@ impl User {
             ("loopback_only".to_owned(), Value::Bool(self.loopback_only)),
         ];
         fields.extend(self.stamp.fields(&self.password_hash));
+        fields.extend(self.team.iter().flat_map(|team| team.fields()));
         Table(fields)
     }
 }
@@ -131,7 +141,7 @@ enum Compiled {
 
 impl Patterns {
     /// A pattern that is not looked at yet.
-    fn new(pattern: &str) -> Patterns {
+    pub(crate) fn new(pattern: &str) -> Patterns {
         let text = if pattern.is_empty() { "^$" } else { pattern };
         Patterns { text: text.into(), is_per_client: false, compiled: OnceLock::new() }
     }
@@ -561,6 +571,29 @@ impl Limits {
         }
         Ok(limits)
     }
+
+    /// The limit of a user that is called `name`.
+    pub fn of_user(&self, name: &str) -> Option<u64> {
+        match name {
+            "max-connections" => self.connections_max,
+            "max-channels" => self.channels_max,
+            MAX_PUBLISHES => self.publishes_per_second_max,
+            MAX_PUBLISH_BYTES => self.publish_bytes_per_second_max,
+            _ => None,
+        }
+    }
+
+    /// The limits of a user to whom `other` applies too.
+    pub(crate) fn and(self, other: Limits) -> Limits {
+        let lower = |of: fn(Limits) -> Option<u64>| of(self).into_iter().chain(of(other)).min();
+        Limits {
+            connections_max: lower(|it| it.connections_max),
+            channels_max: lower(|it| it.channels_max),
+            publishes_per_second_max: lower(|it| it.publishes_per_second_max),
+            publish_bytes_per_second_max: lower(|it| it.publish_bytes_per_second_max),
+            ..self
+        }
+    }
 }
 
 #[cfg(test)]
@@ -574,6 +607,10 @@ mod tests {
             tags: vec!["administrator".to_owned()],
             loopback_only: true,
             stamp: Stamp { user: u64::MAX, password: 7 },
+            team: Some(Box::new(Membership {
+                vhost: "shop".into(),
+                limits: [("max-channels".to_owned(), 3)].into(),
+            })),
         };
         assert_eq!(User::read(&user.table()), Ok(user));
     }

@@ -19,6 +19,10 @@ pub struct PoliciesArgs {
     /// The virtual host; defaults to all for lists, and to "/" otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
+    /// Operator policies instead, which cap what policies and clients set. Only administrators can
+    /// change them
+    #[arg(long, global = true)]
+    operator: bool,
     #[command(subcommand)]
     command: Option<PoliciesCommand>,
 }
@@ -110,11 +114,14 @@ enum PoliciesCommand {
 
 pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
-    let path = |name: &str| format!("/api/policies/{vhost}/{}", segment(name));
+    let (all, noun, command) = match args.operator {
+        true => ("/api/operator-policies", "operator policy", "policies --operator"),
+        false => ("/api/policies", "policy", "policies"),
+    };
+    let path = |name: &str| format!("{all}/{vhost}/{}", segment(name));
     match &args.command {
         None | Some(PoliciesCommand::List) => {
-            let list =
-                broker.get::<Vec<Policy>>(&list_path("/api/policies", args.vhost.as_deref()))?;
+            let list = broker.get::<Vec<Policy>>(&list_path(all, args.vhost.as_deref()))?;
             let text = table!(list, |policy| {
                 "vhost" => policy.vhost,
                 "name" => policy.name,
@@ -132,10 +139,10 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
                 apply_to: apply_to.name(),
                 priority: i64::from(*priority),
             };
-            let is_repeated = broker.has_same(&path(name), &body, "policies")?;
+            let is_repeated = broker.has_same(&path(name), &body, command)?;
             let condition = if is_repeated { IF_EXISTS } else { IF_ABSENT };
             if put(broker, (&path(name), condition), &body, review)? {
-                say(&format!("policy {name} set"));
+                say(&format!("{noun} {name} set"));
             }
         }
         Some(PoliciesCommand::Show { name }) => broker.describe(&path(name))?,
@@ -151,7 +158,7 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
             let mut policy = broker.get::<Policy>(&path(name))?.body;
             if let Some(key) = unset.iter().find(|key| !policy.definition.contains_key(*key)) {
                 return Err(ManageError::Usage(format!(
-                    "policy '{name}' has no key '{key}'; see `isthmus policies show`"
+                    "{noun} '{name}' has no key '{key}'; see `isthmus {command} show`"
                 )));
             }
             policy.definition.retain(|key, _| !unset.contains(key));
@@ -163,7 +170,7 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
                 priority: priority.map_or(policy.priority, i64::from),
             };
             if put(broker, (&path(name), IF_EXISTS), &body, review)? {
-                say(&format!("policy {name} updated"));
+                say(&format!("{noun} {name} updated"));
             }
         }
         Some(PoliciesCommand::Delete { name, review }) => {
@@ -171,7 +178,7 @@ pub(super) fn run(broker: &Broker, args: &PoliciesArgs) -> Result<(), ManageErro
             let preview = broker.get::<PolicyEffects>(&format!("{}/deletion-preview", path(name)));
             if let Some(seen) = review.decide(broker, preview, Summary::of)? {
                 review.send(broker, &path(name), seen, |path| broker.delete(path))?;
-                say(&format!("policy {name} deleted"));
+                say(&format!("{noun} {name} deleted"));
             }
         }
     }

@@ -24,6 +24,7 @@ const OBJECTS: &[(&str, &str, &str)] = &[
     ("parameters/federation-upstream/{v}/{a}", "upstream {a}", "federation list"),
     ("parameters/shovel/{v}/{a}", "bridge {a}", "bridges list"),
     ("permissions/{v}/{a}", "permission entry of user {a}", "permissions list"),
+    ("operator-policies/{v}/{a}", "operator policy {a}", "policies list --operator"),
     ("policies/{v}/{a}", "policy {a}", "policies list"),
     ("queries/{v}/{a}", "query {a}", "queries list"),
     ("queues/{v}/{a}", "queue {a}", "queues list"),

@@ -184,7 +184,7 @@ fn restore(broker: &Broker, item: &TrashItem, to: Option<&str>) -> Result<(), Ma
 
 #[derive(Debug, Args)]
 pub(crate) struct Permanent {
-    /// Do not keep the messages in the trash, from which an administrator could restore them
+    /// Do not keep the messages in the trash, from which they could be restored
     #[arg(long)]
     permanent: bool,
 }
@@ -339,7 +339,7 @@ impl Undo {
         complain(&printable(&match &preview.reason {
             Some(reason) => format!("note: the messages cannot be restored: {reason}"),
             None => format!(
-                "note: for {}, an administrator can {what} with `isthmus trash restore {queue}{vhost}`{lost}",
+                "note: for {}, an administrator, or a policymaker who made this change, can {what} with `isthmus trash restore {queue}{vhost}`{lost}",
                 uptime(preview.retention_seconds)
             ),
         }));

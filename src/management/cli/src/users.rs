@@ -2,13 +2,13 @@
 
 mod generate;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use isthmus_api::field;
-use isthmus_api::users::{OwnedObject, PutUser, SetPermission, SetUserTags, User};
+use isthmus_api::users::{OwnedObject, PutUser, SetPermission, SetUserTags, SetUserTeam, User};
 
 use super::access::permission;
 use super::table::{printable, properties, table};
@@ -59,7 +59,7 @@ enum UsersCommand {
     /// Create users; existing ones are not changed. The password is read from ISTHMUS_NEW_PASSWORD or
     /// --new-password-file, prompted for, or generated
     Create(CreateArgs),
-    /// Update a user's password or tags, and keep the rest
+    /// Update a user's password, tags or team, and keep the rest
     Update {
         /// The user name
         name: String,
@@ -75,6 +75,9 @@ enum UsersCommand {
         /// Replace the tags, such as administrator or monitoring, separated by commas; "" for none
         #[arg(long, value_name = "TAGS")]
         tags: Option<String>,
+        /// Let the policymakers of this virtual host manage the user; "" for none
+        #[arg(long, value_name = "VHOST")]
+        team: Option<String>,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -91,7 +94,8 @@ enum UsersCommand {
 
 #[derive(Debug, Args)]
 struct CreateArgs {
-    /// The user names
+    /// The user names. Those that a policymaker creates begin with its virtual host and ~, as in
+    /// shop~billing
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// A file with additional names, one per line
@@ -119,6 +123,11 @@ struct CreateArgs {
 }
 
 impl CreateArgs {
+    /// They are sent with each user, so that none is created if they are refused.
+    fn permissions(&self) -> BTreeMap<String, SetPermission> {
+        self.full_access.iter().map(|vhost| (vhost.clone(), SetPermission::all())).collect()
+    }
+
     fn path(&self, name: &str) -> String {
         path(name) + "?if_absent=true" + if self.adopt { "&adopt=true" } else { "" }
     }
@@ -139,6 +148,7 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
                 "name" => user.name,
                 "tags" => user.tags,
                 "this machine only" => user.loopback_only,
+                "team" => user.team,
             });
             broker.show(&list, &text);
         }
@@ -155,16 +165,22 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
             new_password_file,
             generate_password,
             tags,
+            team,
             confirmation,
         }) => {
             let tags = tags.as_ref().map(|tags| new_tags(broker, name, tags, confirmation));
+            let tags = tags.transpose()?;
+            if let Some(team) = team.clone() {
+                broker.put(&format!("{}/team", path(name)), &SetUserTeam { team })?;
+            }
             if *generate_password {
                 existing(broker, name)?;
-                return generate::update(broker, name, tags.transpose()?.as_deref());
+                return generate::update(broker, name, tags.as_deref());
             }
-            match (*new_password || new_password_file.is_some(), tags.transpose()?) {
+            match (*new_password || new_password_file.is_some(), tags) {
                 (true, tags) => set_password(broker, name, new_password_file.as_ref(), tags)?,
                 (false, Some(tags)) => set_tags(broker, name, tags)?,
+                (false, None) if team.is_some() => {}
                 (false, None) => return Err(ManageError::NoChange("users")),
             }
             say(&format!("user {name} updated"));
@@ -227,7 +243,7 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     if args.generate_password {
         return generate::create(broker, args, &names, skipped);
     }
-    let mut body = PutUser::default();
+    let mut body = PutUser { permissions: args.permissions(), ..PutUser::default() };
     if args.certificate {
         body.password_hash = Some(String::new());
     } else {
@@ -243,6 +259,7 @@ fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     Ok(())
 }
 
+/// Release 0.5 ignores the permissions that are sent with a user.
 fn grant_full_access(broker: &Broker, args: &CreateArgs, name: &str) -> Result<(), ManageError> {
     let Some(vhost) = &args.full_access else { return Ok(()) };
     broker.put(&permission(vhost, name), &SetPermission::all())

@@ -229,6 +229,28 @@ async function send(method, target, body) {
   throw new ApiError(answer.status, reason, json)
 }
 
+/**
+ * Follows a response with a JSON document on each line. Yields those that arrived together.
+ * @template [T=unknown]
+ * @param {string} target
+ * @param {AbortSignal} signal
+ * @returns {Promise<AsyncIterable<T[]>>}
+ */
+export async function lines(target, signal) {
+  await refreshIfDue()
+  const answer = await reach(`api/${safe(target)}`, { headers: CONSOLE, signal })
+  if (!answer.ok || !answer.body) throw new ApiError(answer.status, parsed(await answer.text())?.reason ?? `HTTP ${answer.status}`)
+  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader()
+  return (async function* () {
+    let rest = ''
+    for (let read = await reader.read(); !read.done; read = await reader.read()) {
+      const all = (rest + read.value).split('\n')
+      rest = all.pop() ?? ''
+      yield all.filter(Boolean).map((line) => parseJson(line))
+    }
+  })()
+}
+
 /** Responses with messages or query results. */
 const USER_DATA = /^(query-previews\/|(queues|streams)\/[^/]+\/[^/]+\/messages(\?|$))/
 

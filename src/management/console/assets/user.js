@@ -16,3 +16,6 @@ export const userTags = () => user.tags
 
 /** @param {Tag} tag */
 export const may = (tag) => user.tags.includes('administrator') || user.tags.includes(tag)
+
+/** A team manages only its own virtual hosts and their application users. */
+export const isTeam = () => may('policymaker') && !may('administrator')

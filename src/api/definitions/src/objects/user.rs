@@ -1,9 +1,10 @@
 //! Users.
 
+use isthmus_api::common::Object;
 use isthmus_api::users::{self as api, PutUser};
-use isthmus_auth::{GUEST, Hashing, LOCAL_ADMIN, PasswordHash, Stamp, User};
+use isthmus_auth::{GUEST, Hashing, LOCAL_ADMIN, Membership, PasswordHash, Stamp, Team, User};
 use isthmus_broker::Settings;
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{SettingKey, SettingKind, Table, json};
 
 use super::{is_set, text, texts, to_object};
 use crate::Error;
@@ -81,9 +82,44 @@ pub fn definition(
         Some(before) => Stamp::new(before.stamp.user, &password_hash),
         None => Stamp::random(&password_hash).map_err(|error| invalid(&error))?,
     };
+    let team = membership(before, body.team.as_deref(), body.team_limits)?;
     let before = before.map(|user| user.loopback_only);
     let loopback_only = body.loopback_only.or(before).unwrap_or(name == GUEST);
-    Ok(User { password_hash, tags: body.tags.unwrap_or_default(), loopback_only, stamp })
+    Ok(User { password_hash, tags: body.tags.unwrap_or_default(), loopback_only, stamp, team })
+}
+
+/// The team of a user who was `before`. What is not given stays.
+///
+/// # Errors
+/// If a limit is invalid, or there is no team to have limits.
+pub fn membership(
+    before: Option<&User>,
+    vhost: Option<&str>,
+    limits: Option<Object>,
+) -> Result<Option<Box<Membership>>, Error> {
+    let old = before.and_then(|user| user.team.as_deref());
+    let limits = limits.map(|given| Membership::read_limits(&json::table(given))).transpose();
+    let limits = limits.map_err(|error| Error::Invalid(error.to_string()))?;
+    match vhost.or(old.map(|old| &*old.vhost)).filter(|vhost| !vhost.is_empty()) {
+        Some(vhost) => {
+            let limits = limits.or_else(|| Some(old?.limits.clone())).unwrap_or_default();
+            Ok(Some(Box::new(Membership { vhost: vhost.into(), limits })))
+        }
+        None if limits.is_none_or(|limits| limits.is_empty()) => Ok(None),
+        None => Err(Error::Invalid("team_limits needs a team; use limits instead".to_owned())),
+    }
+}
+
+/// Completes a user that a team has sent: it belongs to the team, and so do its limits.
+///
+/// # Errors
+/// If the team may not change or create a user of this name.
+pub fn for_team(team: &Team, name: &str, body: &mut PutUser) -> Result<(), Error> {
+    body.team = Some(team.claim(name, body.team.as_deref())?.to_string());
+    if !body.limits.is_empty() {
+        body.team_limits.get_or_insert_default().append(&mut body.limits);
+    }
+    Ok(())
 }
 
 /// All users, with their limits.
@@ -97,7 +133,11 @@ pub(crate) fn all(settings: &Settings) -> Vec<api::User> {
 /// One user, with its limits.
 pub fn show(settings: &Settings, name: &str, table: &Table) -> api::User {
     let limits = settings.get(&SettingKey::global(SettingKind::UserLimit, name));
+    let team = Membership::read(table).ok().flatten();
+    let team_limits = team.iter().flat_map(|team| &team.limits);
     api::User {
+        team: team.as_ref().map(|team| team.vhost.to_string()),
+        team_limits: team_limits.map(|(name, value)| (name.clone(), (*value).into())).collect(),
         name: name.to_owned(),
         password_hash: text(table, "password_hash").unwrap_or_default(),
         hashing_algorithm: text(table, "hashing_algorithm").unwrap_or_default(),
@@ -105,6 +145,7 @@ pub fn show(settings: &Settings, name: &str, table: &Table) -> api::User {
         loopback_only: is_set(table, "loopback_only"),
         limits: limits.map(|limits| to_object(limits)).unwrap_or_default(),
         vhosts: None,
+        has_password: None,
     }
 }
 

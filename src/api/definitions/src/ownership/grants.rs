@@ -2,10 +2,11 @@
 //!
 //! This cannot wait until the name is used again, because a policy may name a user in advance.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_auth::iam::policy_without_user;
+use isthmus_auth::iam::policy_without_users;
 use isthmus_broker::{Settings, Topology};
 use isthmus_contract::Command;
 use isthmus_model::{CommandError, QueueId, SettingKind, Table, TopologyChange, Value, json};
@@ -29,25 +30,32 @@ struct Queue {
 }
 
 impl Definitions {
-    /// Marks `user` as deleted in the policies of queues, topics and data streams. The caller holds
+    /// Marks `users` as deleted in the policies of queues, topics and data streams. The caller holds
     /// [`Definitions::settings_lock`].
     ///
     /// # Errors
     /// If the broker stops or no longer leads.
-    pub fn revoke_grants<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn revoke_grants<'a>(
+        &'a self,
+        users: &'a HashSet<String>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let ((topology, settings), name) = (self.snapshot().await?, user.to_owned());
+            let ((topology, settings), names) = (self.snapshot().await?, users.clone());
             let (updates, queues) =
-                blocking(move || (revoked(&settings, &name), all_queues(&topology))).await?;
+                blocking(move || (revoked(&settings, &names), all_queues(&topology))).await?;
             self.store(updates).await?;
             for slice in queues.chunks(SLICE) {
-                self.revoke_at_queues(slice, user).await?;
+                self.revoke_at_queues(slice, users).await?;
             }
             Ok(())
         })
     }
 
-    async fn revoke_at_queues(&self, queues: &[Queue], user: &str) -> Result<(), Error> {
+    async fn revoke_at_queues(
+        &self,
+        queues: &[Queue],
+        users: &HashSet<String>,
+    ) -> Result<(), Error> {
         let ids: Vec<QueueId> = queues.iter().map(|queue| queue.id).collect();
         let found = self.inspect(move |leader| {
             let attributes = |id| Some(Arc::clone(&leader.ledger().queue(id)?.attributes));
@@ -55,7 +63,7 @@ impl Definitions {
         });
         for (queue, attributes) in queues.iter().zip(found.await?) {
             let policy =
-                attributes.and_then(|all| policy_without_user(all.get(POLICY)?.as_str()?, user));
+                attributes.and_then(|all| policy_without_users(all.get(POLICY)?.as_str()?, users));
             let Some(policy) = policy else { continue };
             let change = TopologyChange::SetQueueAttributes {
                 name: Arc::clone(&queue.name),
@@ -86,8 +94,8 @@ fn all_queues(topology: &Topology) -> Vec<Queue> {
     all
 }
 
-fn revoked(settings: &Settings, user: &str) -> Updates {
-    let revoke = |policy: &str| policy_without_user(policy, user);
+fn revoked(settings: &Settings, users: &HashSet<String>) -> Updates {
+    let revoke = |policy: &str| policy_without_users(policy, users);
     let topics = settings.of_kind(SettingKind::Topic);
     let topics =
         topics.map(|(key, table)| (key, in_table(table, &["attributes", POLICY], &revoke)));

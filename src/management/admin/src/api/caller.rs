@@ -11,7 +11,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_auth::{Internal, LOCAL_ADMIN};
+use isthmus_auth::{Internal, LOCAL_ADMIN, Team};
 use isthmus_broker::{Authenticate, Client, Peer, Refusal, RefusalKind, User};
 use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
@@ -29,7 +29,7 @@ const WAITING_MAX: usize = 256;
 pub(crate) enum Tag {
     /// Sees the virtual hosts that the user has access to, and the user's own connections.
     Management,
-    /// Manages policies there.
+    /// Manages policies and application users there.
     Policymaker,
     /// Sees everything.
     Monitoring,
@@ -153,6 +153,28 @@ impl Caller {
             Tag::Administrator => "an administrator",
         };
         Err(ApiError::Forbidden(format!("Not {word}")))
+    }
+
+    /// What a policymaker may do to users at this moment; `None` for an administrator, who may do
+    /// everything. Other users are refused.
+    pub(crate) fn team(&self, api: &Api) -> Result<Option<Team>, ApiError> {
+        self.must_be(Tag::Policymaker)?;
+        let team = || Team::new(api.directory.load_full(), &*self.user);
+        Ok((!self.is(Tag::Administrator)).then(team))
+    }
+
+    /// Decides whether the user may see a client, by the client's user and virtual host: all with
+    /// the tag `monitoring`, otherwise its own and those of its team's application users.
+    pub(crate) fn sees_clients(
+        &self,
+        api: &Api,
+    ) -> impl Fn(Option<&Arc<str>>, Option<&Arc<str>>) -> bool + Send + use<> {
+        let (all, own) = (self.is(Tag::Monitoring), Arc::clone(self.user.name()));
+        let team = self.team(api).ok().flatten();
+        move |user, vhost| {
+            let home = || team.as_ref()?.vhost_of(user?);
+            all || user == Some(&own) || vhost.is_some() && home() == vhost
+        }
     }
 
     /// A broker session of this user in `vhost`.

@@ -252,7 +252,7 @@ impl Api {
         Ok(request::sign(self.broker()?.operator().await?))
     }
 
-    async fn existing_vhost(&self, vhost: &str) -> Result<Arc<str>, ApiError> {
+    pub(crate) async fn existing_vhost(&self, vhost: &str) -> Result<Arc<str>, ApiError> {
         let vhost: Arc<str> = vhost.into();
         let found =
             self.inspect(move |leader| leader.dispatcher().has_vhost(&vhost).then_some(vhost));

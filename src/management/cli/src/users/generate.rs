@@ -2,12 +2,13 @@
 
 use std::io::{self, Write};
 
+use isthmus_api::overview::CurrentUser;
 use isthmus_api::users::{
     GeneratePasswords, GeneratedPassword, GeneratedPasswords, Permission, PutUser,
 };
 use serde_json::{Map, Value};
 
-use super::{CreateArgs, grant_full_access, parse_tags, path, summary};
+use super::{CreateArgs, grant_full_access, is_administrator, parse_tags, path, summary};
 use crate::user_import::{require_vhost, store};
 use crate::{Broker, ManageError, complain};
 
@@ -22,14 +23,17 @@ pub(super) fn create(
 ) -> Result<(), ManageError> {
     require_vhost(broker, args.full_access.as_deref())?;
     let tags = args.tags.as_deref().map(parse_tags).unwrap_or_default();
+    // An import is much faster than a request per user, but cannot adopt, and needs an administrator.
+    let imports = names.len() > 1
+        && !args.adopt
+        && is_administrator(&broker.get::<CurrentUser>("/api/whoami")?.tags);
     let mut stored = Stored::new();
     let result = names.chunks(GeneratePasswords::COUNT_MAX).try_for_each(|names| {
         let passwords = generate(broker, names.len())?;
         let users = names.iter().zip(passwords).map(|(name, generated)| {
             (name.clone(), body(&generated, Some(&tags)), generated.password)
         });
-        // An import is much faster than a request per user, but cannot adopt.
-        if names.len() > 1 && !args.adopt {
+        if imports {
             import(broker, args, users.collect(), &mut stored)
         } else {
             put(broker, args, users.collect(), &mut stored)
@@ -76,7 +80,7 @@ fn put(
     stored: &mut Stored,
 ) -> Result<(), ManageError> {
     for (name, body, password) in users {
-        broker.put(&args.path(&name), &body)?;
+        broker.put(&args.path(&name), &PutUser { permissions: args.permissions(), ..body })?;
         stored.push((name.clone(), password));
         grant_full_access(broker, args, &name)?;
     }

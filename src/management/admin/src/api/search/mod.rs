@@ -79,6 +79,7 @@ pub(crate) async fn sources(
         directory: api.directory.load_full(),
         mqtt: api.mqtt.get().cloned(),
         is_administrator: caller.is(Tag::Administrator),
+        team: caller.team(api).ok().flatten(),
         internal_user: caller.user.is_internal().then(|| Arc::clone(caller.user.name())),
     })
 }

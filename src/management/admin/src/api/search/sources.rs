@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_api::bridges::BridgeStatus;
 use isthmus_api::search::SearchRank;
-use isthmus_auth::Directory;
+use isthmus_auth::{Directory, Team};
 use isthmus_broker::clients::Clients;
 use isthmus_broker::retained::Retained;
 use isthmus_model::{ExchangeDef, SettingKey, SettingKind, Table};
@@ -25,6 +25,8 @@ pub(crate) struct Sources {
     pub(crate) directory: Arc<Directory>,
     pub(crate) mqtt: Option<MqttMapping>,
     pub(crate) is_administrator: bool,
+    /// Set for a policymaker who is not an administrator.
+    pub(crate) team: Option<Team>,
     /// The caller's name, unless another backend has logged them in: only then do they own keys.
     pub(crate) internal_user: Option<Arc<str>>,
 }

@@ -43,7 +43,7 @@ fn fields(definition: &Definition) -> Object {
 fn is_shown(definition: &Definition, field: &str) -> bool {
     let Definition::Setting { key, .. } = definition else { return true };
     match key.kind {
-        SettingKind::User => field == "tags",
+        SettingKind::User => ["tags", "team", "team_limits"].contains(&field),
         SettingKind::Permission
         | SettingKind::TopicPermission
         | SettingKind::UserLimit

@@ -317,17 +317,10 @@ impl Completed for Listed {
     }
 }
 
-/// Whether `caller` may see a connection of `user`: with the tag `monitoring` all, otherwise the
-/// caller's own.
-fn sees(caller: &Caller) -> impl Fn(Option<&Arc<str>>) -> bool {
-    let all = caller.is(Tag::Monitoring);
-    move |user| all || user == Some(caller.user.name())
-}
-
 /// The connections that `caller` may see.
 fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError> {
-    let (all, sees) = (pace::each(api.broker()?.each_connection()), sees(caller));
-    Ok(all.filter(|connection| sees(connection.user.as_ref())).collect())
+    let (all, sees) = (pace::each(api.broker()?.each_connection()), caller.sees_clients(api));
+    Ok(all.filter(|connection| sees(connection.user.as_ref(), connection.vhost.as_ref())).collect())
 }
 
 /// How many connections and channels `caller` may see.
@@ -357,13 +350,18 @@ pub(crate) async fn with_roster<T: Send + 'static>(
         .await?;
         described = Some(api.broker()?.describe(&unasked).await);
     }
+    let sees = caller.sees_clients(api);
     spawn_blocking(move || {
         match described {
             Some(described) => roster.learn(described),
             None => roster.catch_up(&broker),
         }
-        let sees = sees(&caller);
-        look(roster.members().filter(|member| sees(member.user.as_ref())).collect())
+        look(
+            roster
+                .members()
+                .filter(|member| sees(member.user.as_ref(), member.vhost.as_ref()))
+                .collect(),
+        )
     })
     .await
 }
@@ -525,7 +523,9 @@ async fn close_of_streams(
 fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
     let id = wanted.rsplit_once('-').and_then(|(_, id)| id.parse().ok()).map(SessionId);
     let found = api.broker()?.connection(id.ok_or(ApiError::NotFound)?);
-    let is_it = |one: &ConnectionStatus| sees(caller)(one.user.as_ref()) && name(one) == wanted;
+    let sees = caller.sees_clients(api);
+    let is_it =
+        |one: &ConnectionStatus| sees(one.user.as_ref(), one.vhost.as_ref()) && name(one) == wanted;
     found.filter(is_it).ok_or(ApiError::NotFound)
 }
 

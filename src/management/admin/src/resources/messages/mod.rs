@@ -31,5 +31,5 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/jobs" management jobs::list "The jobs of this user; for administrators, of all";
     get    "/api/jobs/{id}" management jobs::get "The progress of a job";
     delete "/api/jobs/{id}" management jobs::stop "Stop a job, or dismiss an interrupted one; completed work is not undone";
-    get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
+    get    "/api/trace/{vhost}" management trace::follow "Trace messages: one line of JSON per event. Needs the tag monitoring or policymaker";
 };

@@ -34,6 +34,10 @@ use crate::api::{ApiError, ApiState};
 const TRACES_MAX: usize = 8;
 static PLACES: Semaphore = Semaphore::const_new(TRACES_MAX);
 
+/// Teams must leave some places for those who look after the whole broker.
+const TEAM_TRACES_MAX: usize = 6;
+static TEAM_PLACES: Semaphore = Semaphore::const_new(TEAM_TRACES_MAX);
+
 /// How long a request may last, in seconds.
 const SECONDS: u64 = 60;
 const SECONDS_MAX: u64 = 3600;
@@ -71,7 +75,10 @@ pub(super) async fn follow(
     Path(vhost): Path<String>,
     Query(query): Query<TraceQuery>,
 ) -> Result<Encoded<TraceLine>, ApiError> {
-    caller.must_be(Tag::Monitoring)?;
+    let is_team = !caller.is(Tag::Monitoring);
+    if is_team {
+        caller.must_be(Tag::Policymaker)?;
+    }
     let seconds = query.seconds.unwrap_or(SECONDS);
     if !(1..=SECONDS_MAX).contains(&seconds) {
         return Err(ApiError::Invalid(format!("seconds: must be from 1 to {SECONDS_MAX}")));
@@ -84,10 +91,12 @@ pub(super) async fn follow(
         true => None,
         false => Some(api.broker()?.restrict(caller.user.enter(&vhost).await?)),
     };
-    let place = PLACES.try_acquire().map_err(|_| {
-        let why = format!("{TRACES_MAX} traces are already running; stop one first");
-        ApiError::Broker(CommandError::Limit(why))
-    })?;
+    let acquire = |places: &'static Semaphore, max: usize| {
+        let why = || format!("{max} traces are already running; stop one first");
+        places.try_acquire().map_err(|_| CommandError::Limit(why()))
+    };
+    let team_place = is_team.then(|| acquire(&TEAM_PLACES, TEAM_TRACES_MAX)).transpose()?;
+    let places = (acquire(&PLACES, TRACES_MAX)?, team_place);
     let broker = api.broker()?;
     let following = Following {
         trace: broker.trace(),
@@ -103,7 +112,7 @@ pub(super) async fn follow(
         until: Instant::now() + Duration::from_secs(seconds),
         spoken: Instant::now(),
         is_over: false,
-        _place: place,
+        _places: places,
     };
     let (client, lines) = mpsc::channel(1);
     isthmus_tasks::reported("api-request", following.run(client)).spawn();
@@ -176,7 +185,7 @@ struct Following {
     /// When something was sent last.
     spoken: Instant,
     is_over: bool,
-    _place: SemaphorePermit<'static>,
+    _places: (SemaphorePermit<'static>, Option<SemaphorePermit<'static>>),
 }
 
 impl Following {
@@ -246,8 +255,11 @@ impl Following {
     fn is_still_allowed(&self) -> bool {
         let user = &self.user;
         let now = Caller { user: Arc::clone(user), tags: user.tags() };
-        let needed = if self.reader.sees_all { Tag::Administrator } else { Tag::Monitoring };
-        now.is(needed) && user.expires_at().is_none_or(|at| at > SystemTime::now())
+        let has_tag = match self.reader.sees_all {
+            true => now.is(Tag::Administrator),
+            false => now.is(Tag::Monitoring) || now.is(Tag::Policymaker),
+        };
+        has_tag && user.expires_at().is_none_or(|at| at > SystemTime::now())
     }
 
     /// Adds the lines of an event, if it is wanted and the user may see it.

@@ -37,10 +37,11 @@ const DROP_UNROUTABLE: usize = QUEUE_SERIES.len();
 /// The index of `confirm`, which two more message counters and the churn counters follow.
 const CONFIRM: usize = 21;
 
-async fn whoami(caller: Caller) -> Json<CurrentUser> {
+async fn whoami(State(api): ApiState, caller: Caller) -> Json<CurrentUser> {
     Json(CurrentUser {
         name: caller.user.name().to_string(),
         is_internal_user: caller.user.is_internal(),
+        teams: crate::resources::users::teams_of(&api, &caller),
         tags: caller.tags,
     })
 }

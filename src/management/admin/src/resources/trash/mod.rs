@@ -1,4 +1,4 @@
-//! The trash: what was purged, deleted or cut off, and an administrator can restore (ADR 59).
+//! The trash: what was purged, deleted or cut off, and can be restored (ADR 59).
 
 mod admission;
 mod captures;
@@ -10,6 +10,7 @@ mod routes;
 mod rule;
 pub(crate) mod search;
 mod subjects;
+mod teams;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -39,9 +40,9 @@ use crate::metrics::Page;
 use crate::resources::audit_log::{Action, Changed};
 
 pub(super) const ROUTES: &[Route] = table! {
-    get    "/api/trash" administrator list "What was purged, deleted or cut off and can be restored, newest first";
-    post   "/api/trash/{id}/restore" administrator restore::post "Restore an item of the trash with its messages";
-    delete "/api/trash/{id}" administrator delete "Delete an item of the trash permanently";
+    get    "/api/trash" policymaker list "What was purged, deleted or cut off and can be restored, newest first; for a policymaker, its team's deletions";
+    post   "/api/trash/{id}/restore" policymaker restore::post "Restore an item of the trash with its messages";
+    delete "/api/trash/{id}" policymaker delete "Delete an item of the trash permanently";
     get    "/api/queues/{vhost}/{name}/trash-preview" management admission::preview "Whether `?operation=purge` or `delete` could be undone";
     get    "/api/trash-preview/{vhost}" management admission::preview_deletion "How many messages the object `?kind=&name=` holds, and whether its deletion could be undone";
 };
@@ -94,13 +95,11 @@ impl Api {
         Ok((items, now.as_millis()))
     }
 
-    async fn trash_item(&self, id: u64) -> Result<Item, ApiError> {
-        let found = self
-            .trash_items()
-            .await?
-            .0
-            .into_iter()
-            .find(|item| item.stored.id.0 == id && item.is_shown());
+    /// An item that `caller` may see.
+    async fn trash_item(&self, caller: &Caller, id: u64) -> Result<Item, ApiError> {
+        let (mut items, _) = self.trash_items().await?;
+        items.retain(|item| item.stored.id.0 == id);
+        let found = teams::seen_by(self, caller, items).await.pop();
         let why =
             || format!("item {id} is not in the trash: it has expired, or was restored or deleted");
         found.ok_or_else(|| CommandError::NotFound(why()).into())
@@ -163,10 +162,13 @@ fn audited_deletion(item: &Item, operation: Option<&'static str>) -> Changed {
     change
 }
 
-async fn list(State(api): ApiState) -> Result<Json<Vec<TrashItem>>, ApiError> {
-    let (items, _) = api.trash_items().await?;
-    let shown = items.iter().rev().filter(|item| item.is_shown());
-    Ok(Json(shown.map(|item| item.show(api.trash.limits())).collect()))
+async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Vec<TrashItem>>, ApiError> {
+    let items = teams::seen_by(&api, &caller, api.trash_items().await?.0).await;
+    Ok(Json(items.iter().rev().map(|item| item.show(api.trash.limits())).collect()))
+}
+
+fn is_brokers_queue(name: &str) -> bool {
+    name.starts_with(HOLDING_PREFIX) || is_service_queue(parked_from(name).unwrap_or(name))
 }
 
 /// The caller's session, if it may read the queues of an item and has these permissions. Their names
@@ -179,10 +181,7 @@ async fn authorize(
 ) -> Result<Client, ApiError> {
     let queues =
         if item.parts.is_empty() { std::slice::from_ref(&item.stored) } else { &item.parts };
-    let is_own = |name: &str| {
-        name.starts_with(HOLDING_PREFIX) || is_service_queue(parked_from(name).unwrap_or(name))
-    };
-    let read = queues.iter().filter(|it| !is_own(&it.queue));
+    let read = queues.iter().filter(|it| !is_brokers_queue(&it.queue));
     uses.extend(read.map(|it| Use::Queue(Access::Read, Arc::clone(&it.queue))));
     let client = caller.client(api, &item.stored.vhost).await?;
     client.ask(|token| Command::Topology { token, change: TopologyChange::Check(uses) }).await?;
@@ -196,7 +195,7 @@ async fn delete(
     _: NoBody,
 ) -> Result<StatusCode, ApiError> {
     let _turn = api.trash.turn.lock().await;
-    let item = api.trash_item(id).await?;
+    let item = api.trash_item(&caller, id).await?;
     // A deleted virtual host has no permissions any more.
     if api.has_vhost(&item.stored.vhost).await? {
         authorize(&api, &caller, &item, Vec::new()).await?;

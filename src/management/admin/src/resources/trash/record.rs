@@ -106,7 +106,7 @@ impl Item {
         self.stored.idle.is_some() && self.operation == TrashOperation::Limit
     }
 
-    fn user(&self) -> &str {
+    pub(super) fn user(&self) -> &str {
         self.stored.record.get(USER).and_then(Value::as_str).unwrap_or_default()
     }
 
@@ -121,11 +121,15 @@ impl Item {
             .then(|| since_ms.saturating_add(limits.retention.as_millis() as u64))
     }
 
+    /// The virtual host of the deleted object.
+    pub(super) fn home(&self) -> &str {
+        self.stored.record.get(HOME).and_then(Value::as_str).unwrap_or(&self.stored.vhost)
+    }
+
     pub(super) fn show(&self, limits: TrashLimits) -> TrashItem {
-        let home = self.stored.record.get(HOME).and_then(Value::as_str);
         TrashItem {
             id: self.stored.id.0,
-            vhost: home.unwrap_or(&self.stored.vhost).to_owned(),
+            vhost: self.home().to_owned(),
             kind: self.kind,
             queue: self.stored.queue.to_string(),
             operation: self.operation,

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::obstacles::Obstacle;
 use super::record::Item;
-use super::{AUDITED, authorize};
+use super::{AUDITED, authorize, teams};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::{Api, ApiError, ApiState, request};
@@ -89,7 +89,8 @@ async fn restore(
     id: u64,
     to: Option<Arc<str>>,
 ) -> Result<Outcome, ApiError> {
-    let mut item = api.trash_item(id).await?;
+    let mut item = api.trash_item(caller, id).await?;
+    teams::check_restore(caller, &item, to.is_some()).await?;
     if api.is_restoring(&item) {
         return Err(ApiError::Precondition(format!("item {id} is already being restored")));
     }
@@ -101,7 +102,7 @@ async fn restore(
     }
     if item.stored.idle.is_some() {
         api.manage_trash(TrashOp::Close(item.stored.id)).await?;
-        item = api.trash_item(id).await?;
+        item = api.trash_item(caller, id).await?;
     }
     match (&item.parts[..], to) {
         ([], to) => restore_queue(api, caller, &item, to).await,

@@ -225,6 +225,7 @@ const HARMLESS: &[&str] = &[
     "delete /api/users/{user}",
     "put /api/users/{user}",
     "put /api/users/{user}/tags",
+    "put /api/users/{user}/team",
     "delete /api/vhost-limits/{name}/{limit}",
     "put /api/vhost-limits/{name}/{limit}",
     "put /api/vhosts/{vhost}",

@@ -10,7 +10,9 @@ mod passwords;
 mod permission_check;
 mod permissions;
 mod rehash;
+mod removal;
 pub(crate) mod search;
+mod storing;
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -20,12 +22,15 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use isthmus_api::field;
-use isthmus_api::users::{DeleteUsers, HashedPassword, OwnedObject, PutUser, SetUserTags, User};
-use isthmus_auth::Stamp;
+use isthmus_api::overview::OwnTeam;
+use isthmus_api::users::{DeleteUsers, HashedPassword, OwnedObject, User};
+use isthmus_auth::Team;
+use isthmus_broker::Settings;
 use isthmus_definitions::objects::user;
-use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, json as convert};
+use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, users};
 use serde::Deserialize;
 
+pub(crate) use self::removal::{remove, remove_all};
 use crate::api::body::Body;
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part};
@@ -33,31 +38,32 @@ use crate::api::routes::{Route, table};
 use crate::api::setting_rows::{self, Entry, Listing};
 use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
-use crate::api::{Api, ApiError, ApiState, request, set_with};
+use crate::api::{Api, ApiError, ApiState, request};
 use crate::pace;
-use crate::resources::{connections, vhosts};
+use crate::resources::vhosts;
 
 pub(super) const ROUTES: &[Route] = table! {
-    get    "/api/user-limits" monitoring limits::list_users "The limits of all users";
-    get    "/api/user-limits/{name}" monitoring limits::list_user "The limits of a user";
-    put    "/api/user-limits/{name}/{limit}" administrator limits::put_user "Set a limit of a user";
-    delete "/api/user-limits/{name}/{limit}" administrator limits::delete_user "Remove a limit of a user";
-    get    "/api/vhost-limits" monitoring limits::list_vhosts "The limits of all virtual hosts";
-    get    "/api/vhost-limits/{name}" monitoring limits::list_vhost "The limits of a virtual host";
+    get    "/api/user-limits" management limits::list_users "The limits of all users; without the tag monitoring, of a policymaker's application users";
+    get    "/api/user-limits/{name}" management limits::list_users "The limits of a user";
+    put    "/api/user-limits/{name}/{limit}" policymaker limits::put_user "Set a limit of a user";
+    delete "/api/user-limits/{name}/{limit}" policymaker limits::delete_user "Remove a limit of a user";
+    get    "/api/vhost-limits" management limits::list_vhosts "The limits of all virtual hosts; without the tag monitoring, of a policymaker's own. `with_usage=true` adds their usage";
+    get    "/api/vhost-limits/{name}" management limits::list_vhosts "The limits of a virtual host";
     put    "/api/vhost-limits/{name}/{limit}" administrator limits::put_vhost "Set a limit of a virtual host";
     delete "/api/vhost-limits/{name}/{limit}" administrator limits::delete_vhost "Remove a limit of a virtual host";
-    get    "/api/users" administrator list "All users";
-    get    "/api/users/{user}" administrator get "A user";
-    put    "/api/users/{user}" administrator put "Create or replace a user; `if_absent=true` only creates, and `adopt=true` hands over what a deleted user of this name owned";
-    put    "/api/users/{user}/tags" administrator put_tags "Replace the tags of a user, and keep the password";
-    delete "/api/users/{user}" administrator delete "Delete a user";
-    get    "/api/users/{user}/owned" administrator list_owned "The bridges, SNS subscriptions and other objects that stop if a user is deleted";
-    get    "/api/users/without-permissions" administrator list_without_permissions "Users without permissions in any virtual host";
+    get    "/api/users" policymaker list "All users; for a policymaker, its application users";
+    get    "/api/users/{user}" policymaker get "A user";
+    put    "/api/users/{user}" policymaker storing::put "Create or replace a user; `if_absent=true` only creates, and `adopt=true` hands over what a deleted user of this name owned";
+    put    "/api/users/{user}/tags" administrator storing::put_tags "Replace the tags of a user, and keep the password";
+    put    "/api/users/{user}/team" administrator storing::put_team "Give a user to the team of a virtual host, or take it back";
+    delete "/api/users/{user}" policymaker delete "Delete a user";
+    get    "/api/users/{user}/owned" policymaker list_owned "The bridges, SNS subscriptions and other objects that stop if a user is deleted";
+    get    "/api/users/without-permissions" policymaker list_without_permissions "Users without permissions in any virtual host";
     post   "/api/users/bulk-delete" administrator bulk_delete "Delete several users";
     post   "/api/access-checks" management access_checks::post "Check your own permissions, without changing anything";
     get    "/api/users/{user}/may" administrator permission_check::get "Check a user's permission, and show the rule that applies";
     get    "/api/auth/hash_password/{password}" administrator hash_password "The hash of a password";
-    post   "/api/generated-passwords" administrator passwords::generate "Generate random passwords, with hashes that are cheap to verify; nothing is stored";
+    post   "/api/generated-passwords" policymaker passwords::generate "Generate random passwords, with hashes that are cheap to verify; nothing is stored";
     get    "/api/access-keys" management access_keys::list "The access keys of this user; for administrators, of all";
     post   "/api/access-keys" management access_keys::post "Create an access key; only this response has its secret";
     get    "/api/access-keys/{id}" management access_keys::get "An access key, without its secret";
@@ -77,26 +83,26 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::get_policy "A policy of an IAM role";
     put    "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::put_policy "Add or replace a policy of an IAM role";
     delete "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::delete "Remove a policy of an IAM role";
-    get    "/api/permissions" administrator permissions::list "All permissions";
-    get    "/api/permissions/{vhost}/{user}" administrator permissions::get "The permissions of a user in a virtual host";
-    put    "/api/permissions/{vhost}/{user}" administrator permissions::put "Set the permissions of a user in a virtual host";
-    delete "/api/permissions/{vhost}/{user}" administrator permissions::delete "Remove the permissions of a user in a virtual host";
-    get    "/api/users/{user}/permissions" administrator permissions::list "The permissions of a user";
-    get    "/api/vhosts/{vhost}/permissions" administrator permissions::list "The permissions in a virtual host";
-    get    "/api/topic-permissions" administrator permissions::list_topics "All topic permissions";
-    get    "/api/topic-permissions/{vhost}/{user}" administrator permissions::get_topics "The topic permissions of a user in a virtual host";
-    put    "/api/topic-permissions/{vhost}/{user}" administrator permissions::put_topics "Set the topic permissions of a user for an exchange";
-    delete "/api/topic-permissions/{vhost}/{user}" administrator permissions::delete_topics "Remove topic permissions of a user";
-    get    "/api/users/{user}/topic-permissions" administrator permissions::list_topics "The topic permissions of a user";
-    get    "/api/vhosts/{vhost}/topic-permissions" administrator permissions::list_topics "The topic permissions in a virtual host";
-    get    "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::get_topic "The topic permission of a user for an exchange";
-    put    "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::put_topic "Set the topic permission of a user for an exchange";
-    delete "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::delete_topic "Remove the topic permission of a user for an exchange";
+    get    "/api/permissions" policymaker permissions::list "All permissions";
+    get    "/api/permissions/{vhost}/{user}" policymaker permissions::get "The permissions of a user in a virtual host";
+    put    "/api/permissions/{vhost}/{user}" policymaker permissions::put "Set the permissions of a user in a virtual host";
+    delete "/api/permissions/{vhost}/{user}" policymaker permissions::delete "Remove the permissions of a user in a virtual host";
+    get    "/api/users/{user}/permissions" policymaker permissions::list "The permissions of a user";
+    get    "/api/vhosts/{vhost}/permissions" policymaker permissions::list "The permissions in a virtual host";
+    get    "/api/topic-permissions" policymaker permissions::list_topics "All topic permissions";
+    get    "/api/topic-permissions/{vhost}/{user}" policymaker permissions::get_topics "The topic permissions of a user in a virtual host";
+    put    "/api/topic-permissions/{vhost}/{user}" policymaker permissions::put_topics "Set the topic permissions of a user for an exchange";
+    delete "/api/topic-permissions/{vhost}/{user}" policymaker permissions::delete_topics "Remove topic permissions of a user";
+    get    "/api/users/{user}/topic-permissions" policymaker permissions::list_topics "The topic permissions of a user";
+    get    "/api/vhosts/{vhost}/topic-permissions" policymaker permissions::list_topics "The topic permissions in a virtual host";
+    get    "/api/topic-permissions/{vhost}/{user}/{exchange}" policymaker permissions::get_topic "The topic permission of a user for an exchange";
+    put    "/api/topic-permissions/{vhost}/{user}/{exchange}" policymaker permissions::put_topic "Set the topic permission of a user for an exchange";
+    delete "/api/topic-permissions/{vhost}/{user}/{exchange}" policymaker permissions::delete_topic "Remove the topic permission of a user for an exchange";
 };
 
-#[derive(Default)]
 struct Users {
     excluded: HashSet<Arc<str>>,
+    team: Option<Team>,
 }
 
 impl Listing for Users {
@@ -105,7 +111,7 @@ impl Listing for Users {
     }
 
     fn rows(&self, key: &SettingKey, _: &Table) -> usize {
-        usize::from(!self.excluded.contains(&key.name))
+        usize::from(!self.excluded.contains(&key.name) && sees(self.team.as_ref(), key))
     }
 
     fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
@@ -122,8 +128,29 @@ impl Listing for Users {
     }
 }
 
-fn show(entry: Entry<'_>) -> User {
-    user::show(entry.settings, &entry.key.name, entry.table)
+/// Whether the caller, who is an administrator if it has no `team`, may see a setting.
+fn sees(team: Option<&Team>, key: &SettingKey) -> bool {
+    team.is_none_or(|team| team.sees(key))
+}
+
+/// The virtual hosts in which the caller manages application users.
+pub(crate) fn teams_of(api: &Api, caller: &Caller) -> Vec<OwnTeam> {
+    let Ok(Some(team)) = caller.team(api) else { return Vec::new() };
+    let show = |vhost: &Arc<str>| {
+        let own = team.permission(vhost)?;
+        let [configure, write, read] =
+            [&own.configure, &own.write, &own.read].map(|it| it.as_str().to_owned());
+        let (vhost, user_prefix) = (vhost.to_string(), Team::prefix(vhost));
+        Some(OwnTeam { vhost, user_prefix, configure, write, read })
+    };
+    team.vhosts().into_iter().filter_map(show).collect()
+}
+
+fn show(settings: &Settings, name: &str, table: &Table, is_for_team: bool) -> User {
+    let mut user = user::show(settings, name, table);
+    // An administrator may have set the password, and may use it elsewhere.
+    user.has_password = is_for_team.then(|| !std::mem::take(&mut user.password_hash).is_empty());
+    user
 }
 
 #[derive(Debug, Deserialize)]
@@ -139,18 +166,18 @@ async fn list(
     Query(query): Query<ListQuery>,
     part: Part,
 ) -> Result<List<User>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let directory = api.directory.load_full();
-    let vhosts = if query.with_vhosts { Some(vhosts::names(&api).await?) } else { None };
+    let (directory, team) = (api.directory.load_full(), caller.team(&api)?);
+    let is_for_team = team.is_some();
+    let vhosts = if query.with_vhosts { Some(vhosts::seen_by(&caller, &api).await?) } else { None };
     let with_vhosts = move |entry: Entry<'_>| {
         let vhosts = vhosts.as_ref().map(|all| {
             let own =
                 pace::each(all).filter(|v| directory.permission(&entry.key.name, v).is_some());
             own.map(ToString::to_string).collect()
         });
-        User { vhosts, ..show(entry) }
+        User { vhosts, ..show(entry.settings, &entry.key.name, entry.table, is_for_team) }
     };
-    setting_rows::list(&api, part, Users::default(), with_vhosts).await
+    setting_rows::list(&api, part, Users { excluded: HashSet::new(), team }, with_vhosts).await
 }
 
 async fn get(
@@ -158,10 +185,9 @@ async fn get(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<User>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let settings = api.settings().await?;
-    let table = settings.get(&SettingKey::global(SettingKind::User, &name));
-    Ok(Json(user::show(&settings, &name, table.ok_or(ApiError::NotFound)?)))
+    let (team, key, settings) = (caller.team(&api)?, users::key(&name), api.settings().await?);
+    let table = settings.get(&key).filter(|_| sees(team.as_ref(), &key));
+    Ok(Json(show(&settings, &name, table.ok_or(ApiError::NotFound)?, team.is_some())))
 }
 
 async fn list_owned(
@@ -169,93 +195,16 @@ async fn list_owned(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<OwnedObject>>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let settings = api.settings().await?;
-    settings.get(&SettingKey::global(SettingKind::User, &name)).ok_or(ApiError::NotFound)?;
-    Ok(Json(spawn_blocking(move || isthmus_definitions::owned_by(&settings, &name)).await?))
-}
-
-#[derive(Debug, Deserialize)]
-struct PutQuery {
-    /// Refuses to replace an existing user.
-    #[serde(default)]
-    if_absent: bool,
-    /// Checked again here, because the user may be deleted while the password is hashed.
-    #[serde(default, rename = "if-exists")]
-    if_exists: bool,
-    /// Gives a new user what an earlier user of this name left behind.
-    #[serde(default)]
-    adopt: bool,
-}
-
-async fn put(
-    State(api): ApiState,
-    caller: Caller,
-    Path(name): Path<String>,
-    Query(query): Query<PutQuery>,
-    body: Body<PutUser>,
-) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let mut body = body.0?;
-    let key = SettingKey::global(SettingKind::User, &name);
-    let limits_key = SettingKey::global(SettingKind::UserLimit, &name);
-    let limits = convert::table(std::mem::take(&mut body.limits));
-    let (hashing, before) = (api.hashing.clone(), api.directory.load().user(&name).cloned());
-    let keeps_tags = body.tags.is_none();
-    let making = move || user::definition(&hashing, before.as_deref(), &name, body);
-    let mut user =
-        tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
-    let _guard = api.changing.lock().await;
-    // It may have changed while the password was hashed.
-    let (name, before) = (&*key.name, api.directory.load().user(&key.name).cloned());
-    let is_new = before.is_none();
-    user.stamp.user = match &before {
-        Some(before) => before.stamp.user,
-        None => Stamp::random(&user.password_hash).map_err(|_| ApiError::Unavailable)?.user,
-    };
-    match before {
-        Some(_) if query.if_absent => {
-            return Err(ApiError::Precondition(format!("the user '{name}' already exists")));
+    let (team, key, settings) = (caller.team(&api)?, users::key(&name), api.settings().await?);
+    settings.get(&key).filter(|_| sees(team.as_ref(), &key)).ok_or(ApiError::NotFound)?;
+    spawn_blocking(move || {
+        let mut owned = isthmus_definitions::owned_by(&settings, &name);
+        if let Some(vhost) = team.as_ref().and_then(|team| team.vhost_of(&name)) {
+            owned.retain(|object| *object.vhost == **vhost);
         }
-        Some(before) if keeps_tags => user.tags.clone_from(&before.tags),
-        Some(_) => {}
-        None if query.if_exists => {
-            return Err(ApiError::Precondition(format!("the user '{name}' no longer exists")));
-        }
-        None if query.adopt => {
-            let by = caller.user.name();
-            tracing::info!(?by, user = name, "a new user adopts what is stored under its name");
-        }
-        None => api.definitions()?.release_user_name(name).await?,
-    }
-    let mut operator = api.operator().await?;
-    // First, so that invalid limits do not leave a user without any.
-    if !limits.is_empty() {
-        set_with(&mut operator, limits_key, Some(limits)).await?;
-    }
-    set_with(&mut operator, key, Some(user.table())).await?;
-    Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-/// Replaces the tags. [`put`] would also replace the password.
-async fn put_tags(
-    State(api): ApiState,
-    caller: Caller,
-    Path(name): Path<String>,
-    body: Body<SetUserTags>,
-) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let given = body.0?.tags;
-    let tags = given.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty());
-    let tags = Stored::List(tags.map(|tag| Stored::String(tag.to_owned())).collect());
-    let change = |before: Option<&Table>| {
-        let mut table = before.ok_or(ApiError::NotFound)?.clone();
-        table.0.retain(|(field, _)| field != "tags");
-        table.0.push(("tags".to_owned(), tags));
-        Ok(Some(table))
-    };
-    api.change(SettingKey::global(SettingKind::User, &name), change).await?;
-    Ok(StatusCode::NO_CONTENT)
+        Json(owned)
+    })
+    .await
 }
 
 /// Deletes several users. Unknown names are skipped, as in RabbitMQ.
@@ -265,16 +214,8 @@ async fn bulk_delete(
     body: Body<DeleteUsers>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let names = body.0?.users;
-    let removing = request::spawn(async move {
-        for name in names {
-            match remove(&api, &name).await {
-                Ok(()) | Err(ApiError::NotFound) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    });
+    let names = HashSet::from_iter(body.0?.users);
+    let removing = request::spawn(async move { remove_all(&api, &names).await });
     removing.await.map_err(|_| ApiError::Unavailable)??;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -291,7 +232,8 @@ async fn list_without_permissions(
         let permissions = pace::each(settings.of_kind(SettingKind::Permission));
         permissions.map(|(key, _)| Arc::clone(&key.name)).collect::<HashSet<_>>()
     });
-    let users = Users { excluded: excluded.await? };
+    let users = Users { excluded: excluded.await?, team: None };
+    let show = |entry: Entry<'_>| show(entry.settings, &entry.key.name, entry.table, false);
     setting_rows::list(&api, part, users, show).await
 }
 
@@ -314,47 +256,10 @@ async fn delete(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     // In a task of its own, so that it completes even if the client disconnects. After the user is
     // removed, closing the connections could not be requested again.
-    let removed = request::spawn(async move { remove(&api, &name).await });
+    let removed =
+        request::spawn(async move { removal::remove_as(&api, Some(&caller), &name).await });
     removed.await.map_err(|_| ApiError::Unavailable)??;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Removes a user with permissions, limits, access keys, IAM policies and the roles that act as the
-/// user, and closes the user's connections.
-pub(crate) async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
-    let _guard = api.changing.lock().await;
-    if api.directory.load().user(name).is_none() {
-        return Err(ApiError::NotFound);
-    }
-    let settings = api.settings().await?;
-    let mut operator = api.operator().await?;
-    // A later user of the same name must not inherit these. They are removed first: if this is
-    // interrupted, the request can be repeated as long as the user exists.
-    for kind in [SettingKind::Permission, SettingKind::TopicPermission, SettingKind::UserLimit] {
-        for (key, _) in settings.of_kind(kind).filter(|(key, _)| *key.name == *name) {
-            set_with(&mut operator, key.clone(), None).await?;
-        }
-    }
-    for key in access_keys::of_user(&settings, name) {
-        set_with(&mut operator, key.clone(), None).await?;
-    }
-    // After the keys, which would be allowed more without the policies.
-    for kind in [SettingKind::Subscription, SettingKind::Role, SettingKind::IdentityPolicy] {
-        for (key, table) in settings.of_kind(kind) {
-            if user::owner(key, table) == Some(name) {
-                set_with(&mut operator, key.clone(), None).await?;
-            } else if let Some(changed) = isthmus_auth::iam::without_user(table, name) {
-                set_with(&mut operator, key.clone(), Some(changed)).await?;
-            }
-        }
-    }
-    api.definitions()?.revoke_grants(name).await?;
-    api.disown_jobs(name).await?;
-    orphans::release(api, name).await?;
-    set_with(&mut operator, SettingKey::global(SettingKind::User, name), None).await?;
-    connections::close_all_of(api.broker()?, name);
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Prepares the persistent sessions and JMS subscriptions of a user who is being deleted (ADR 68).
+//! Prepares the persistent sessions and JMS subscriptions of users who are being deleted (ADR 68).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,56 +14,64 @@ use crate::pace;
 
 /// What a deletion must change.
 struct Orphans {
-    /// Whether the user owns a session or a subscription.
-    exist: bool,
-    /// Its sessions that have a will, each with its owner, who may be one of its devices.
+    /// The users who own a session or a subscription.
+    owners: HashSet<String>,
+    /// Their sessions that have a will, each with its owner, who may be one of their devices.
     wills: Vec<(ClientKey, Arc<str>)>,
     /// The records of earlier deletions that have left nothing behind by now.
     outdated: Vec<SettingKey>,
 }
 
 impl Orphans {
-    fn of(name: &str, clients: &Clients, topology: &Topology, settings: &Settings) -> Orphans {
+    fn of(
+        names: &HashSet<String>,
+        clients: &Clients,
+        topology: &Topology,
+        settings: &Settings,
+    ) -> Orphans {
         let records = settings.starting_at(users::deletion_key(""));
         let mut outdated: HashSet<&str> =
             records.map_while(|(key, _)| key.name.strip_prefix(users::DELETED_PREFIX)).collect();
-        let (mut exist, mut wills) = (false, Vec::new());
-        let mut is_own = |owner: &str| {
+        let (mut owners, mut wills) = (HashSet::new(), Vec::new());
+        // Returns whether the owner is being deleted.
+        let mut note = |owner: &str| {
             for account in users::accounts(owner) {
                 outdated.remove(account);
+                owners.extend(names.get(account).cloned());
             }
-            users::accounts(owner).any(|account| account == name)
+            users::accounts(owner).any(|account| names.contains(account))
         };
         for (key, client) in pace::each(clients.iter()) {
-            if !key.client.starts_with(BRIDGE_CLIENT_PREFIX) && is_own(&client.user) {
-                exist = true;
+            if !key.client.starts_with(BRIDGE_CLIENT_PREFIX) && note(&client.user) {
                 wills
                     .extend(client.will.is_some().then(|| (key.clone(), Arc::clone(&client.user))));
             }
         }
         for vhost in topology.vhosts() {
             for queue in pace::each(topology.unsorted_queues(vhost).into_iter().flatten()) {
-                exist |= users::subscription_owner(&queue.def).is_some_and(&mut is_own);
+                if let Some(owner) = users::subscription_owner(&queue.def) {
+                    note(owner);
+                }
             }
         }
-        Orphans { exist, wills, outdated: outdated.into_iter().map(users::deletion_key).collect() }
+        Orphans { owners, wills, outdated: outdated.into_iter().map(users::deletion_key).collect() }
     }
 }
 
-/// Lets other users replace the sessions and subscriptions of `name`, and drops its waiting wills.
-pub(super) async fn release(api: &Api, name: &str) -> Result<(), ApiError> {
+/// Lets other users replace the sessions and subscriptions of `names`, and drops their waiting wills.
+pub(super) async fn release(api: &Api, names: &HashSet<String>) -> Result<(), ApiError> {
     let snapshot = api.inspect(|leader| {
         let (ledger, topology) = (leader.ledger(), leader.dispatcher().topology());
         (ledger.clients().clone(), topology.clone(), ledger.settings().clone())
     });
-    let ((clients, topology, settings), own) = (snapshot.await?, name.to_owned());
+    let ((clients, topology, settings), own) = (snapshot.await?, names.clone());
     let orphans = spawn_blocking(move || Orphans::of(&own, &clients, &topology, &settings)).await?;
     // It is not signed, so neither the audit log nor an undo sees this bookkeeping.
     let operator = api.broker()?.operator().await?;
     for key in orphans.outdated {
         operator.set(key, None).await?;
     }
-    if orphans.exist {
+    for name in &orphans.owners {
         operator.set(users::deletion_key(name), Some(Table::default())).await?;
     }
     for (key, user) in orphans.wills {

@@ -5,16 +5,13 @@ use axum::extract::State;
 use isthmus_api::users::{GeneratePasswords, GeneratedPassword, GeneratedPasswords};
 
 use crate::api::body::Body;
-use crate::api::caller::{Caller, Tag};
 use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState};
 
 pub(super) async fn generate(
     State(api): ApiState,
-    caller: Caller,
     body: Body<GeneratePasswords>,
 ) -> Result<Json<GeneratedPasswords>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let (count, max) = (body.0?.count.unwrap_or(1), GeneratePasswords::COUNT_MAX);
     if !(1..=max).contains(&count) {
         return Err(ApiError::Invalid(format!("count must be 1 to {max}")));

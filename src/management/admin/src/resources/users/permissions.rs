@@ -1,6 +1,7 @@
 //! Permissions and topic permissions.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -9,13 +10,14 @@ use isthmus_api::field;
 use isthmus_api::users::{
     Permission, SetPermission, SetTopicPatterns, SetTopicPermission, TopicPermission,
 };
-use isthmus_auth::TopicFilters;
+use isthmus_auth::{Team, TopicFilters};
 use isthmus_definitions::objects::permission::{show, show_topic, with_topic, without_topic};
 use isthmus_model::{Action, SettingKey, SettingKind, Table};
 use serde::{Deserialize, Serialize};
 
+use super::sees;
 use crate::api::body::Body;
-use crate::api::caller::{Caller, Tag};
+use crate::api::caller::Caller;
 use crate::api::pages::{Key, Part};
 use crate::api::setting_rows::{self, Entry, Listing};
 use crate::api::signature::List;
@@ -29,7 +31,7 @@ pub(super) struct Scope {
 }
 
 /// Permissions, or topic permissions with a row for each exchange.
-struct Permissions(SettingKind, Scope);
+struct Permissions(SettingKind, Scope, Option<Team>);
 
 impl Permissions {
     fn exchange<'s>(&self, entry: Entry<'s>) -> Option<&'s str> {
@@ -43,10 +45,11 @@ impl Listing for Permissions {
     }
 
     fn rows(&self, key: &SettingKey, table: &Table) -> usize {
-        let Permissions(kind, Scope { vhost, user }) = self;
+        let Permissions(kind, Scope { vhost, user }, team) = self;
         let fits = |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|w| w == own);
         match kind {
             _ if !fits(user, &key.name) || !fits(vhost, &key.vhost) => 0,
+            _ if !sees(team.as_ref(), key) => 0,
             SettingKind::TopicPermission => table.0.len(),
             _ => 1,
         }
@@ -77,14 +80,13 @@ async fn list_of<T: Serialize + 'static>(
     api: &Api,
     caller: &Caller,
     part: Part,
-    listing: Permissions,
+    (kind, scope): (SettingKind, Scope),
     row: fn(Entry<'_>) -> T,
 ) -> Result<List<T>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    if let Some(vhost) = &listing.1.vhost {
+    if let Some(vhost) = &scope.vhost {
         caller.must_see(api, vhost).await?;
     }
-    setting_rows::list(api, part, listing, row).await
+    setting_rows::list(api, part, Permissions(kind, scope, caller.team(api)?), row).await
 }
 
 pub(super) async fn list(
@@ -94,7 +96,7 @@ pub(super) async fn list(
     part: Part,
 ) -> Result<List<Permission>, ApiError> {
     let row = |entry: Entry<'_>| show(entry.key, entry.table);
-    list_of(&api, &caller, part, Permissions(SettingKind::Permission, scope), row).await
+    list_of(&api, &caller, part, (SettingKind::Permission, scope), row).await
 }
 
 pub(super) async fn get(
@@ -102,10 +104,50 @@ pub(super) async fn get(
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Permission>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
-    let settings = api.settings().await?;
-    Ok(Json(show(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
+    Ok(Json(show(&key, &*find(&api, &caller, &key).await?)))
+}
+
+/// A permission or the topic permissions of a user, if the caller may see them.
+async fn find(api: &Api, caller: &Caller, key: &SettingKey) -> Result<Arc<Table>, ApiError> {
+    let (team, settings) = (caller.team(api)?, api.settings().await?);
+    settings.get(key).filter(|_| sees(team.as_ref(), key)).cloned().ok_or(ApiError::NotFound)
+}
+
+/// As [`Api::change`], if the caller may make the change.
+async fn change_as(
+    api: &Api,
+    caller: &Caller,
+    key: SettingKey,
+    change: impl FnOnce(Option<&Table>) -> Result<Option<Table>, ApiError>,
+) -> Result<bool, ApiError> {
+    let checked = |before: Option<&Table>| {
+        let Some(team) = caller.team(api)? else { return change(before) };
+        // First, because the errors of `change` reveal whether a user exists.
+        team.check(&key, None)?;
+        let value = change(before)?;
+        team.check(&key, value.as_ref())?;
+        Ok(value)
+    };
+    api.change(key.clone(), checked).await
+}
+
+/// The checked setting for a permission that replaces `before`.
+pub(super) fn table(
+    api: &Api,
+    permission: SetPermission,
+    before: Option<&Table>,
+) -> Result<Table, ApiError> {
+    let SetPermission { configure, write, read, publish, subscribe, topic_exchange } = permission;
+    let exchange = topic_exchange.or_else(|| Some(api.mqtt().ok()?.exchange.to_string()));
+    let patterns = isthmus_auth::Permission::table(&configure, &write, &read);
+    let omitted = [(Action::Write, publish.is_none()), (Action::Read, subscribe.is_none())];
+    let omitted = omitted.into_iter().filter_map(|(action, is)| is.then_some(action));
+    let (publish, subscribe) = (publish.unwrap_or_default(), subscribe.unwrap_or_default());
+    let table = TopicFilters { publish, subscribe, exchange }.add_to(patterns);
+    isthmus_auth::Permission::check_request(&table, before, omitted)
+        .map_err(|error| ApiError::Invalid(error.to_string()))?;
+    Ok(table)
 }
 
 pub(super) async fn put(
@@ -114,22 +156,12 @@ pub(super) async fn put(
     Path((vhost, user)): Path<(String, String)>,
     body: Body<SetPermission>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let SetPermission { configure, write, read, publish, subscribe, topic_exchange } = body.0?;
-    let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
-    let exchange = topic_exchange.or_else(|| Some(api.mqtt().ok()?.exchange.to_string()));
-    let patterns = isthmus_auth::Permission::table(&configure, &write, &read);
-    let omitted = [(Action::Write, publish.is_none()), (Action::Read, subscribe.is_none())];
-    let (publish, subscribe) = (publish.unwrap_or_default(), subscribe.unwrap_or_default());
-    let table = TopicFilters { publish, subscribe, exchange }.add_to(patterns);
+    let (body, key) = (body.0?, SettingKey::of_vhost(SettingKind::Permission, &vhost, &user));
     let change = |before: Option<&Table>| {
         must_exist(&api, &user)?;
-        let omitted = omitted.into_iter().filter_map(|(action, is)| is.then_some(action));
-        isthmus_auth::Permission::check_request(&table, before, omitted)
-            .map_err(|error| ApiError::Invalid(error.to_string()))?;
-        Ok(Some(table))
+        table(&api, body, before).map(Some)
     };
-    let had = api.change(key, change).await?;
+    let had = change_as(&api, &caller, key, change).await?;
     Ok(if had { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
 
@@ -145,9 +177,8 @@ pub(super) async fn delete(
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
-    api.change(key, |before| before.map(|_| None).ok_or(ApiError::NotFound)).await?;
+    change_as(&api, &caller, key, |before| before.map(|_| None).ok_or(ApiError::NotFound)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -158,15 +189,18 @@ pub(super) async fn list_topics(
     part: Part,
 ) -> Result<List<TopicPermission>, ApiError> {
     let row = |entry: Entry<'_>| show_topic(entry.key, &entry.table.0[entry.index]);
-    list_of(&api, &caller, part, Permissions(SettingKind::TopicPermission, scope), row).await
+    list_of(&api, &caller, part, (SettingKind::TopicPermission, scope), row).await
 }
 
 /// The topic permissions of `user` in `vhost`.
-async fn topics_of(api: &Api, vhost: &str, user: &str) -> Result<Vec<TopicPermission>, ApiError> {
+async fn topics_of(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    user: &str,
+) -> Result<Vec<TopicPermission>, ApiError> {
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, vhost, user);
-    let settings = api.settings().await?;
-    let entries = settings.get(&key).map_or(&[][..], |table| &table.0[..]);
-    Ok(entries.iter().map(|entry| show_topic(&key, entry)).collect())
+    Ok(find(api, caller, &key).await?.0.iter().map(|entry| show_topic(&key, entry)).collect())
 }
 
 pub(super) async fn get_topics(
@@ -174,8 +208,7 @@ pub(super) async fn get_topics(
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Vec<TopicPermission>>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let found = topics_of(&api, &vhost, &user).await?;
+    let found = topics_of(&api, &caller, &vhost, &user).await?;
     if found.is_empty() { Err(ApiError::NotFound) } else { Ok(Json(found)) }
 }
 
@@ -185,11 +218,13 @@ pub(super) async fn put_topics(
     Path((vhost, user)): Path<(String, String)>,
     body: Body<SetTopicPermission>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let body = body.0?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
     let entry = isthmus_auth::TopicPermission::entry(&body.exchange, &body.write, &body.read);
-    api.change(key, |before| must_exist(&api, &user).map(|()| with_topic(before, entry))).await?;
+    change_as(&api, &caller, key, |before| {
+        must_exist(&api, &user).map(|()| with_topic(before, entry))
+    })
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -199,8 +234,7 @@ pub(super) async fn get_topic(
     caller: Caller,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
 ) -> Result<Json<TopicPermission>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    let found = topics_of(&api, &vhost, &user).await?;
+    let found = topics_of(&api, &caller, &vhost, &user).await?;
     let found = found.into_iter().find(|permission| permission.exchange == exchange);
     found.map(Json).ok_or(ApiError::NotFound)
 }
@@ -211,11 +245,13 @@ pub(super) async fn put_topic(
     Path((vhost, user, exchange)): Path<(String, String, String)>,
     body: Body<SetTopicPatterns>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let SetTopicPatterns { write, read } = body.0?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
     let entry = isthmus_auth::TopicPermission::entry(&exchange, &write, &read);
-    api.change(key, |before| must_exist(&api, &user).map(|()| with_topic(before, entry))).await?;
+    change_as(&api, &caller, key, |before| {
+        must_exist(&api, &user).map(|()| with_topic(before, entry))
+    })
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -224,13 +260,12 @@ pub(super) async fn delete_topic(
     caller: Caller,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
     let change = |before: Option<&Table>| {
         let is_there = before.is_some_and(|table| table.get(&exchange).is_some());
         if is_there { Ok(without_topic(before, &exchange)) } else { Err(ApiError::NotFound) }
     };
-    api.change(key, change).await?;
+    change_as(&api, &caller, key, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -245,7 +280,6 @@ pub(super) async fn delete_topics(
     Path((vhost, user)): Path<(String, String)>,
     axum::extract::Query(query): axum::extract::Query<TopicQuery>,
 ) -> Result<StatusCode, ApiError> {
-    caller.must_be(Tag::Administrator)?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
     let change = |before: Option<&Table>| {
         if before.is_none() {
@@ -253,6 +287,6 @@ pub(super) async fn delete_topics(
         }
         Ok(query.exchange.and_then(|exchange| without_topic(before, &exchange)))
     };
-    api.change(key, change).await?;
+    change_as(&api, &caller, key, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -3,10 +3,13 @@
 use isthmus_api::search::{MatchContext, SearchGroup, SearchKind};
 use isthmus_model::SettingKind;
 
+use super::sees;
 use crate::api::search::sources::Sources;
 
 pub(crate) fn users(sources: &Sources) -> SearchGroup {
-    let all = sources.is_administrator.then(|| sources.view.settings.of_kind(SettingKind::User));
+    let team = sources.team.as_ref();
+    let all = sources.view.settings.of_kind(SettingKind::User).filter(|(key, _)| sees(team, key));
+    let all = (sources.is_administrator || team.is_some()).then_some(all);
     sources.wanted.group(
         SearchKind::User,
         all.into_iter().flatten(),

@@ -9,18 +9,17 @@ import { ask } from '../../ui/dialog.js'
 import { bytesField, numberField } from '../../ui/form.js'
 import { table } from '../../ui/table.js'
 
-/** @typedef {{ name: string, label: string, of?: 'user' | 'vhost', format: (n: number) => string }} Limit */
-/** @typedef {Limit & { max: number | null, used?: number }} Row */
-
-const BYTE_RATE = 'max-publish-bytes-per-second'
+/** @typedef {{ name: string, label: string, of?: 'user' | 'vhost', format: (n: number) => string, unit?: string }} Limit */
+/** @typedef {Limit & { max: number | null, used?: number, note: string }} Row */
 
 /** @type {Limit[]} */
 const LIMITS = [
   { name: 'max-connections', label: 'Connections', format: count },
   { name: 'max-channels', label: 'Channels', of: 'user', format: count },
   { name: 'max-queues', label: 'Queues', of: 'vhost', format: count },
+  { name: 'max-bytes', label: 'Storage', of: 'vhost', format: bytes, unit: 'GiB' },
   { name: 'max-publishes-per-second', label: 'Messages per second', format: count },
-  { name: BYTE_RATE, label: 'Bytes per second', format: bytes },
+  { name: 'max-publish-bytes-per-second', label: 'Bytes per second', format: bytes, unit: 'MiB' },
 ]
 
 /** @param {'user' | 'vhost'} kind @param {string} owner */
@@ -28,19 +27,25 @@ export function limitsCard(kind, owner) {
   /** @type {Row[]} */
   let rows = []
   const list = table({
-    caption: 'Limits', description: 'Rate limits apply to publishing.', key: (/** @type {Row} */ { name }) => name,
-    actions: [button('Edit limits', () => edit(kind, owner, rows), { icon: 'edit', tag: 'administrator' })],
+    caption: 'Limits', description: `Rate limits apply to publishing.${kind === 'vhost' ? ' Storage includes the trash.' : ''}`,
+    key: (/** @type {Row} */ { name }) => name,
+    actions: [button('Edit limits', () => edit(kind, owner, rows), { icon: 'edit', tag: kind === 'user' ? 'policymaker' : 'administrator' })],
     columns: [
       { label: 'Resource', text: ({ label }) => label },
-      { label: 'Maximum', text: ({ max, format }) => max === null ? 'Unlimited' : format(max) },
+      { label: 'Maximum', text: ({ max, format }) => max === null ? 'Unlimited' : format(max), note: ({ note }) => note },
       { label: 'Usage', content: usage },
     ],
   })
-  /** @param {Record<string, number>} limits @param {Record<string, number>} used */
-  function update(limits, used) {
+  /**
+   * @param {Record<string, number>} limits
+   * @param {Record<string, number | undefined>} used
+   * @param {(name: string) => string} [origin] who has set a limit
+   */
+  function update(limits, used, origin = () => '') {
     // A negative limit is none, as in RabbitMQ.
     rows = LIMITS.filter(({ of = kind }) => of === kind)
-      .map((limit) => ({ ...limit, max: limits[limit.name] >= 0 ? limits[limit.name] : null, used: used[limit.name] }))
+      .map((limit) => ({ ...limit, max: limits[limit.name] >= 0 ? limits[limit.name] : null, used: used[limit.name],
+        note: limits[limit.name] >= 0 ? origin(limit.name) : '' }))
     list.update(rows)
   }
   return { node: list.node, update }
@@ -57,7 +62,7 @@ function usage({ max, used, format }) {
 /** @param {'user' | 'vhost'} kind @param {string} owner @param {Row[]} rows */
 function edit(kind, owner, rows) {
   const fields = rows.map((row) => ({ ...row,
-    input: (row.name === BYTE_RATE ? bytesField : numberField)(row.label, { value: row.max, placeholder: 'Unlimited' }) }))
+    input: (row.unit ? bytesField : numberField)(row.label, { value: row.max, unit: row.unit, placeholder: 'Unlimited' }) }))
   ask({
     title: `Edit limits of ${owner}`, action: 'Save', done: 'Limits saved.',
     content: fields.map(({ input }) => input.node),

@@ -1,19 +1,19 @@
 // Creating, changing and deleting users.
 
-import { change, get, path } from '../../api.js'
-import { el, field, fill, link } from '../../dom.js'
+import { change, get, path, vhostNames } from '../../api.js'
+import { el, field, fill, link, select, setText } from '../../dom.js'
 import { badge, badges } from '../../ui/badge.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, choice, optional, vhostField } from '../../ui/form.js'
-import { userName } from '../../user.js'
+import { isTeam, userName } from '../../user.js'
 import { find } from './lookup.js'
 import { FULL_ACCESS, OWN_TOPICS, grantLines, grantsOf, permissionFields } from './permission-fields.js'
 
 const TAGS = new Map(Object.entries({
   management: 'Uses the console and the API within the user’s virtual hosts.',
   'message-browser': 'Views messages in the user’s virtual hosts, without the read permission.',
-  policymaker: 'Uses the console, and manages policies, bridges, upstreams and queries, within the user’s virtual hosts.',
+  policymaker: 'Uses the console, and manages application users, policies, bridges, upstreams and queries, within the user’s virtual hosts.',
   monitoring: 'Sees all virtual hosts, connections and nodes.',
   administrator: 'Manages everything, including users and permissions.',
 }))
@@ -37,7 +37,7 @@ export const tagBadges = (tags) => tags.length === 0 ? el('span', { class: 'mute
   : badges(...tags.map((tag) => badge(tag, TAGS.has(tag) ? 'info' : 'neutral')))
 
 /** @param {Api.User} user */
-export const loginMethod = (user) => user.password_hash ? 'Password' : 'No password'
+export const loginMethod = (user) => user.password_hash || user.has_password ? 'Password' : 'No password'
 
 /** Only a password that the broker has generated gets a cheap hash. */
 async function passwordField() {
@@ -66,9 +66,23 @@ function tagsField(initial) {
   return { set, value, nodes: [...boxes.map(({ node }) => node), field('Other tags', others, 'Separated by commas.')] }
 }
 
+/** Where the user manages application users; nothing for an administrator. */
+async function ownTeams() {
+  if (!isTeam()) return []
+  /** @type {Api.CurrentUser} */
+  const { teams = [], is_internal_user: isInternal } = await get('whoami')
+  if (!isInternal) throw new Error('Only a policymaker who is an internal user can manage application users.')
+  return teams
+}
+
 export async function createUser() {
-  const vhost = await vhostField()
+  const [vhost, teams] = await Promise.all([vhostField(), ownTeams()])
+  const team = () => teams.find((one) => one.vhost === vhost.value())
+  const levels = LEVELS.filter(({ tags }) => !isTeam() || tags.length === 0)
   const name = el('input', { required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
+  const prefix = () => team()?.user_prefix ?? ''
+  const fullName = () => (name.value.trim().startsWith(prefix()) ? '' : prefix()) + name.value.trim()
+  const nameField = field('Name', name, isTeam() ? 'It gets the prefix of your team.' : undefined)
   const password = await passwordField()
   const tags = tagsField([])
   const permission = permissionFields()
@@ -80,6 +94,8 @@ export async function createUser() {
   const summary = el('dl', { class: 'granted' })
 
   function summarize() {
+    const hint = nameField.querySelector('small')
+    if (hint) setText(hint, `The application logs in as ${name.value.trim() ? fullName() : `${prefix()}NAME`}.`)
     const grants = grantsOf(permission.value())
     fill(summary, el('dt', {}, 'Tags'), el('dd', {}, tags.value().length === 0 ? el('span', { class: 'muted' }, 'None')
       : el('div', {}, ...tags.value().map((tag) => el('div', { class: 'granted-tag' }, tagBadges([tag]), el('small', {}, TAGS.get(tag)))))),
@@ -91,27 +107,25 @@ export async function createUser() {
   function apply(chosen) {
     const level = LEVELS.find(({ name }) => name === chosen) ?? LEVELS[0]
     tags.set(level.tags)
-    permission.set(level.permission)
+    permission.set(level.permission === FULL_ACCESS ? team() ?? FULL_ACCESS : level.permission)
     summarize()
     summary.dispatchEvent(new Event('input', { bubbles: true }))
   }
 
-  const level = choice('Access level', LEVELS, 'application', apply)
-  const sections = [optional('Edit permissions', false, ...permission.nodes), optional('Edit tags', false, ...tags.nodes)]
-  for (const node of [vhost.node, ...sections]) node.addEventListener('input', summarize)
+  const level = choice('Access level', levels, 'application', apply)
+  const sections = [optional('Edit permissions', false, ...permission.nodes), ...isTeam() ? [] : [optional('Edit tags', false, ...tags.nodes)]]
+  for (const node of [name, vhost.node, ...sections]) node.addEventListener('input', summarize)
+  if (isTeam()) vhost.node.addEventListener('change', () => apply(level.value()))
   apply(level.value())
   ask({
     title: 'Create user', action: 'Create user', done: 'User created.',
-    content: [field('Name', name), password.node, level.node, vhost.node, summary, ...sections,
-      optional('Deleted user', false, adopt.node)],
-    requests: () => {
-      /** @type {import('../../ui/dialog.js').Request[]} */
-      const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
-        body: /** @satisfies {Api.PutUser} */ ({ ...password.value(), tags: tags.value() }) }]
-      if (entersVhost()) all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: permission.value() })
-      return all
-    },
-    then: () => { location.hash = link('users', name.value) },
+    content: [nameField, password.node, level.node, vhost.node, summary, ...sections,
+      !isTeam() && optional('Deleted user', false, adopt.node)],
+    // In one request, so that a refused pattern leaves no user behind.
+    requests: () => [{ method: 'PUT', path: path`users/${fullName()}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
+      body: /** @satisfies {Api.PutUser} */ ({ ...password.value(), tags: tags.value(), team: team()?.vhost,
+        permissions: entersVhost() ? { [vhost.value()]: /** @type {Api.SetPermission} */ (permission.value()) } : {} }) }],
+    then: () => { location.hash = link('users', fullName()) },
   })
 }
 
@@ -123,7 +137,7 @@ export async function createUser() {
 async function lastAdministratorWarning(name, condition) {
   /** @param {Api.User | null} user */
   const isAdministrator = (user) => user?.tags.includes('administrator')
-  if (!isAdministrator(await find(path`users/${name}`))) return null
+  if (isTeam() || !isAdministrator(await find(path`users/${name}`))) return null
   /** @type {Api.User[]} */
   const users = await get('users')
   if (users.some((user) => user.name !== name && isAdministrator(user) && user.password_hash)) return null
@@ -141,6 +155,18 @@ export async function editTags({ name, tags: initial }) {
       'administrator tag, you cannot undo this change.')), ...tags.nodes],
     requests: () => [{ method: 'PUT', path: path`users/${name}/tags`,
       body: /** @satisfies {Api.SetUserTags} */ ({ tags: tags.value() }) }],
+  })
+}
+
+/** @param {Api.User} user */
+export async function editTeam({ name, team = '' }) {
+  const vhosts = new Set([...(await vhostNames()).map((vhost) => vhost.name), team].filter(Boolean))
+  const input = select({}, [['', 'None'], ...vhosts], team)
+  ask({
+    title: `Edit the team of ${name}`, action: 'Save', done: 'Team saved.',
+    content: [field('Virtual host', input, 'Its policymakers can change the user’s password, permissions and limits, or delete ' +
+      'the user, as long as the user has no tags and no more permissions than they have.')],
+    requests: () => [{ method: 'PUT', path: path`users/${name}/team`, body: /** @satisfies {Api.SetUserTeam} */ ({ team: input.value }) }],
   })
 }
 

@@ -6,7 +6,7 @@ import { actions, button } from '../../ui/button.js'
 import { card, emptyState, properties } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { tabs } from '../../ui/tabs.js'
-import { may, userName, userTags } from '../../user.js'
+import { isTeam, may, userName, userTags } from '../../user.js'
 import { accessKeys } from './access-keys.js'
 import { blockedDevices } from './blocked-devices.js'
 import { failedLogins } from './failed-logins.js'
@@ -20,9 +20,10 @@ const VHOSTS_SHOWN = 3
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function users({ names }) {
-  if (!may('administrator')) return ownAccess()
-  if (names.length === 3 && names[0] === 'roles') return role(names[1], names[2])
+  if (!may('policymaker')) return ownAccess()
+  if (names.length === 3 && names[0] === 'roles' && !isTeam()) return role(names[1], names[2])
   if (names[0]) return user(names[0])
+  if (isTeam()) return teamAccess()
   const all = tabs([
     { name: 'users', label: 'Users', open: userList },
     { name: 'keys', label: 'Access keys', open: () => accessKeys() },
@@ -37,16 +38,31 @@ export function users({ names }) {
     content: [all.node], refresh: all.refresh }
 }
 
+const account = () => card({ title: 'Your account' }, properties([['User', userName()], ['Tags', tagBadges(userTags())]]).node)
+
+/** @returns {import('../../routes.js').Page} */
+function teamAccess() {
+  const all = tabs([
+    { name: 'users', label: 'Application users', open: userList },
+    { name: 'keys', label: 'Your account', open: () => {
+      const keys = accessKeys(userName())
+      return { ...keys, content: [account(), ...keys.content] }
+    } },
+    may('monitoring') && { name: 'logins', label: 'Failed logins', open: failedLogins },
+  ])
+  return { title: 'Users and access', description: 'The users of your applications and devices. They can have at most your own permissions.',
+    actions: [button('Create user', createUser, { kind: 'primary', icon: 'plus' })],
+    content: [all.node], refresh: all.refresh }
+}
+
 /** @returns {import('../../routes.js').Page} */
 function ownAccess() {
-  const account = card({ title: 'Your account' },
-    properties([['User', userName()], ['Tags', tagBadges(userTags())]]).node)
   const all = tabs([
     { name: 'keys', label: 'Access keys', open: () => accessKeys(userName()) },
     may('monitoring') && { name: 'logins', label: 'Failed logins', open: failedLogins },
   ])
-  return { title: 'Users and access', description: 'Only administrators can manage users and permissions.',
-    content: [account, all.node], refresh: all.refresh }
+  return { title: 'Users and access', description: 'Only administrators and policymakers can manage users and permissions.',
+    content: [account(), all.node], refresh: all.refresh }
 }
 
 /** @returns {import('../../ui/tabs.js').View} */
@@ -56,13 +72,15 @@ function userList() {
   const list = serverList({
     what: 'users', sort: 'name', key: (/** @type {Api.User} */ { name }) => name,
     path: () => lacksAccess() ? 'users/without-permissions' : 'users?with_vhosts=true',
-    kinds: [{ name: 'tagged', label: 'With tags', query: 'having=tags' },
+    kinds: isTeam() ? [] : [{ name: 'tagged', label: 'With tags', query: 'having=tags' },
       { name: 'no-access', label: 'Without permissions', query: '' }],
-    empty: emptyState({ icon: 'users', title: 'No local users',
-      text: 'Users of LDAP, OAuth 2.0 and single sign-on are managed at their provider.' }),
+    empty: isTeam() ? emptyState({ icon: 'users', title: 'No application users', text: 'Create a user for each of your applications.' })
+      : emptyState({ icon: 'users', title: 'No local users',
+        text: 'Users of LDAP, OAuth 2.0 and single sign-on are managed at their provider.' }),
     columns: [
-      { label: 'Name', sort: 'name', text: ({ name }) => name, href: ({ name }) => link('users', name) },
-      { label: 'Tags', sort: 'tags', content: ({ tags }) => tagBadges(tags) },
+      { label: 'Name', sort: 'name', text: ({ name }) => name, href: ({ name }) => link('users', name),
+        note: ({ team }) => team && !isTeam() ? `Team ${team}` : '' },
+      !isTeam() && { label: 'Tags', sort: 'tags', content: ({ tags }) => tagBadges(tags) },
       { label: 'Virtual hosts', isWide: true, content: ({ vhosts }) => vhostBadges(lacksAccess() ? [] : vhosts) },
       { label: 'Login', isWide: true, text: loginMethod, note: (one) => one.loopback_only ? 'Localhost only' : '' },
       { label: '', isWide: true, control: ({ name }) => actions(

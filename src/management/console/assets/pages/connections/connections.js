@@ -37,10 +37,13 @@ export const versionBadge = (protocol) => protocolBadge(protocol,
 /** @param {Api.RateDetails} details */
 export const perSecond = ({ rate }) => rate > 0 ? `${bytes(Math.ceil(rate))}/s` : ''
 
-function connectionList() {
+/** @param {string | null} user lists only the connections of exactly this user */
+function connectionList(user) {
   return serverList({
-    path: (vhost) => vhost ? path`vhosts/${vhost}/connections` : 'connections',
-    what: 'connections', sort: 'client', hasVhosts: true, placeholder: 'Client, user or address',
+    title: user ? `Connections of ${user}` : undefined,
+    actions: user ? [linkButton('Show all users', link('connections'))] : [],
+    path: (vhost) => user ? path`connections/username/${user}` : vhost ? path`vhosts/${vhost}/connections` : 'connections',
+    what: 'connections', sort: 'client', hasVhosts: !user, placeholder: 'Client, user or address',
     kinds: PROTOCOLS.map(([name, label]) => ({ name, label, query: `protocol=${name}` })),
     key: (/** @type {Api.Connection} */ connection) => connection.name,
     columns: [
@@ -67,7 +70,7 @@ function connectionList() {
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function connections({ query }) {
   const view = tabs([
-    { name: 'connections', label: 'Connections', open: connectionList },
+    { name: 'connections', label: 'Connections', open: () => connectionList(query.get('user')) },
     { name: 'groups', label: 'Groups', open: groupList },
     { name: 'consumers', label: 'Consumers', open: () => consumerList() },
     { name: 'jms', label: 'JMS subscriptions', open: jmsSubscriptions },
@@ -75,5 +78,6 @@ export function connections({ query }) {
   ], query.has('group') ? 'groups' : undefined)
   return { title: 'Connections', content: [view.node], refresh: view.refresh,
     description: may('monitoring') ? 'Connected clients of every protocol, and what they consume.'
+      : may('policymaker') ? 'Your own connections, and those of your application users.'
       : 'Your own connections. Seeing those of other users requires the monitoring tag.' }
 }

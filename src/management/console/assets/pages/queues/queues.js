@@ -61,7 +61,7 @@ export function queues() {
   })
   return { title: 'Queues', description: el('span', {}, 'Every protocol sends to and receives from the same queues. ',
     el('a', { href: link('streams') }, 'Streams'), ' are listed separately.'),
-  actions: [may('administrator') && linkButton('Trash', link('queues', 'trash'), { icon: 'trash' }),
+  actions: [may('policymaker') && linkButton('Trash', link('queues', 'trash'), { icon: 'trash' }),
     linkButton('Find messages', link('queues', 'find'), { icon: 'search' }), create()], content: list.content, refresh: list.refresh }
 }
 

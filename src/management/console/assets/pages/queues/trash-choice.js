@@ -4,6 +4,7 @@ import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { counted, duration } from '../../format.js'
 import { checkbox } from '../../ui/form.js'
+import { isTeam } from '../../user.js'
 
 /**
  * @param {string[]} paths the preview of each object
@@ -27,7 +28,7 @@ export async function trashChoice(paths, what) {
     messages: sum((one) => one.messages),
     retainedChoice,
     content: [
-      kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, an administrator can restore ${what} from the trash.`,
+      kept.length > 0 && el('p', {}, `For ${duration(kept[0].retention_seconds)}, ${isTeam() ? 'you' : 'an administrator'} can restore ${what} from the trash.`,
         transient > 0 && ` ${counted(transient, 'message')} in memory will be lost.`),
       lost > 0 && el('p', {}, el('b', {}, `The messages${kept.length > 0 ? ` of ${counted(lost, 'queue')}` : ''} cannot be restored`),
         reason ? `: ${reason}.` : '.'),

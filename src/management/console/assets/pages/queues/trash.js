@@ -1,4 +1,4 @@
-// The trash: what was purged, deleted or cut off, and an administrator can restore.
+// The trash: what was purged, deleted or cut off, and can be restored.
 
 import { get, path } from '../../api.js'
 import { el, field } from '../../dom.js'
@@ -24,7 +24,7 @@ const OPERATIONS = { purge: 'purged', delete: 'deleted', limit: 'cut off by a li
 export function trash() {
   const items = localList({
     what: 'items', sort: 'timestamp', isReverse: true,
-    load: () => may('administrator') ? /** @type {Promise<Api.TrashItem[]>} */ (get('trash')) : [],
+    load: () => may('policymaker') ? /** @type {Promise<Api.TrashItem[]>} */ (get('trash')) : [],
     key: (/** @type {Api.TrashItem} */ item) => `${item.id} ${item.messages}`,
     columns: [
       { label: 'Name', text: (item) => item.queue,
@@ -39,10 +39,10 @@ export function trash() {
         button('Restore', () => restore(item), { kind: 'quiet', name: `Restore ${item.queue}` }),
         button('Delete', () => remove(item), { kind: 'quiet', name: `Delete ${item.queue} permanently` })) },
     ],
-    empty: may('administrator')
+    empty: may('policymaker')
       ? emptyState({ icon: 'trash', title: 'The trash is empty',
         text: 'Messages appear here when they are purged, deleted or cut off through the console, the CLI or the management API.' })
-      : emptyState({ icon: 'lock', title: 'The trash requires the administrator tag' }),
+      : emptyState({ icon: 'lock', title: 'The trash requires the policymaker tag' }),
   })
   return { title: 'Trash', content: [items.node],
     description: 'The messages of what was purged, deleted or cut off by a limit. They are deleted early if disk space is low.',

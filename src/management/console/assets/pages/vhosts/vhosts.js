@@ -2,10 +2,10 @@
 
 import { get, path } from '../../api.js'
 import { el, link, patch } from '../../dom.js'
-import { count } from '../../format.js'
+import { bytes, count } from '../../format.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button, linkButton } from '../../ui/button.js'
-import { card, emptyState, properties, stats } from '../../ui/card.js'
+import { card, emptyState, notice, properties, slot, stats } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { tabs } from '../../ui/tabs.js'
 import { may } from '../../user.js'
@@ -13,6 +13,7 @@ import { limitsCard } from '../access/limits.js'
 import { existing, total } from '../access/lookup.js'
 import { permissionLists } from '../access/permissions.js'
 import { deleteVhost, editVhost } from './dialogs.js'
+import { trace } from './trace.js'
 
 /** @param {Api.Vhost} vhost */
 const queueType = (vhost) => vhost.default_queue_type.replace(/^./, (first) => first.toUpperCase())
@@ -53,14 +54,17 @@ export function vhosts() {
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function vhost({ names: [name] }) {
   const own = path`vhosts/${name}`
+  const seesLimits = may('monitoring') || may('policymaker')
   const marks = el('span')
+  const notices = slot()
   const numbers = stats(['Queues', 'Connections', 'Ready', 'Unacknowledged'])
   const details = properties()
   const limits = limitsCard('vhost', name)
-  const overview = [card({ title: 'Details' }, details.node), may('monitoring') && limits.node]
+  const overview = [card({ title: 'Details' }, details.node), seesLimits && limits.node]
   const all = tabs([
     { name: 'overview', label: 'Overview', open: () => ({ content: overview }) },
-    may('administrator') && { name: 'permissions', label: 'Permissions', open: () => permissionLists({ vhost: name }) },
+    may('policymaker') && { name: 'permissions', label: 'Permissions', open: () => permissionLists({ vhost: name }) },
+    seesLimits && { name: 'trace', label: 'Trace', open: () => trace(name) },
   ])
   const buttons = [
     button('Delete', () => deleteVhost(name, () => { location.hash = link('vhosts') }),
@@ -68,7 +72,7 @@ export function vhost({ names: [name] }) {
     linkButton('View queues', `${link('queues')}?${new URLSearchParams({ vhost: name })}`, { icon: 'queue' }),
     button('Edit', async () => editVhost(await get(own)), { kind: 'primary', icon: 'edit', tag: 'administrator' })]
   const page = existing({ icon: 'vhost', title: 'Virtual host not found', back: ['View all virtual hosts', 'vhosts'],
-    text: 'It does not exist, or you have no permissions in it.' }, buttons, numbers.node, all.node)
+    text: 'It does not exist, or you have no permissions in it.' }, buttons, notices.node, numbers.node, all.node)
 
   async function refresh() {
     const found = await /** @type {Promise<Api.Vhost>} */ (get(own)).catch((error) => {
@@ -78,15 +82,18 @@ export function vhost({ names: [name] }) {
     page.update(found !== null)
     if (!found) return
     const [queues, connections, [set]] = await Promise.all([total(path`queues/${name}`), total(`${own}/connections`),
-      may('monitoring') ? /** @type {Promise<Api.VhostLimits[]>} */ (get(path`vhost-limits/${name}`)) : [], all.refresh()])
+      seesLimits ? /** @type {Promise<Api.VhostLimits[]>} */ (get(path`vhost-limits/${name}?with_usage=true`)) : [], all.refresh()])
+    const usage = set?.usage
     patch(marks, protection(found))
+    notices.update(usage?.publishers_refused && notice('warning', 'Publishers are refused, because the storage limit is reached. ' +
+      `Consume messages, or delete them permanently. The trash holds ${bytes(usage.trash_bytes)}.`))
     numbers.update([{ label: 'Queues', value: count(queues) }, { label: 'Connections', value: count(connections) },
       { label: 'Ready', value: ready(found) },
       { label: 'Unacknowledged', value: count(found.messages_unacknowledged) }])
     details.update([['Description', found.description], ['Tags', found.tags.length ? badges(...tagBadges(found)) : null],
       ['Default queue type', queueType(found)], ['Deletion protection', found.protected_from_deletion ? 'On' : 'Off']])
     limits.update(/** @type {Record<string, number>} */ (set?.value ?? {}),
-      { 'max-connections': connections, 'max-queues': queues })
+      { 'max-connections': usage?.connections, 'max-queues': usage?.queues, 'max-bytes': usage?.bytes })
   }
   return { title: name, badges: marks, actions: buttons, content: page.content, refresh }
 }

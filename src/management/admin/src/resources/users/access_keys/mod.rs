@@ -5,6 +5,7 @@
 mod tests;
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
@@ -297,15 +298,15 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The stored keys of a user, which are deleted with that user.
-pub(super) fn of_user<'s>(
+/// The stored keys of some users, which are deleted with them.
+pub(super) fn of_users<'s>(
     settings: &'s isthmus_broker::Settings,
-    user: &'s str,
+    users: &'s HashSet<String>,
 ) -> impl Iterator<Item = &'s SettingKey> {
     let keys = settings.of_kind(SettingKind::AccessKey);
     // What says that the default key is revoked has no secret, and stays.
     let of_user = keys.filter(move |(key, table)| {
-        table.get("secret").is_some() && owner(key, table) == Some(user)
+        table.get("secret").is_some() && owner(key, table).is_some_and(|user| users.contains(user))
     });
     of_user.map(|(key, _)| key)
 }
