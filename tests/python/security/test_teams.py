@@ -222,7 +222,7 @@ def test_no_other_backend_logs_in_the_name_of_its_user(broker):
 
 def test_it_inherits_no_session_of_an_earlier_user(broker):
     do(broker, "guest", "PUT", "users/shop~earlier", LOGIN | {"permissions": {"payroll": ALL}})
-    with Mqtt(broker.ports["mqtt"], 4, "earlier", user="payroll:shop~earlier", password="secret", clean=False) as device:
+    with Mqtt(broker.ports["mqtt"], 5, "earlier", user="payroll:shop~earlier", password="secret", lasts_s=600) as device:
         device.subscribe("salaries", 1)
     do(broker, "guest", "DELETE", "users/shop~earlier")
     answer = request(broker, "team", "PUT", "users/shop~earlier", LOGIN)
