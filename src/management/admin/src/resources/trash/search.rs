@@ -3,6 +3,7 @@
 use isthmus_api::search::{MatchContext, SearchGroup, SearchKind};
 use isthmus_api::trash::{TrashItem, TrashOperation};
 
+use super::teams;
 use crate::api::caller::{Caller, Tag};
 use crate::api::findings::words::counted;
 use crate::api::search::sources::Sources;
@@ -10,11 +11,11 @@ use crate::api::{Api, ApiError};
 
 /// The items that the caller may list.
 pub(crate) async fn items(api: &Api, caller: &Caller) -> Result<Vec<TrashItem>, ApiError> {
-    if !caller.is(Tag::Administrator) {
+    if !caller.is(Tag::Policymaker) {
         return Ok(Vec::new());
     }
-    let (items, _) = api.trash_items().await?;
-    Ok(items.iter().filter(|it| it.is_shown()).map(|it| it.show(api.trash.limits())).collect())
+    let items = teams::seen_by(api, caller, api.trash_items().await?.0).await;
+    Ok(items.iter().map(|it| it.show(api.trash.limits())).collect())
 }
 
 pub(crate) fn find(sources: &Sources, items: &[TrashItem]) -> SearchGroup {
