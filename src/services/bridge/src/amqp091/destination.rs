@@ -20,6 +20,7 @@ use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::{Part, State};
 use crate::migration::address::rollback_exchange;
+use crate::migration::requests::ReplyQueues;
 use crate::rabbitmq::round_trip;
 use crate::wire::longest_transfer;
 
@@ -35,6 +36,7 @@ struct AmqpDestination {
     last_tag: u64,
     proven: Proven,
     rollback: Option<Rollback>,
+    reply_queues: ReplyQueues,
 }
 
 /// What a move's bridge back to a queue knows about its connection.
@@ -121,6 +123,7 @@ pub(crate) async fn open(
         has_queue: queue.is_some(),
         last_tag: 0,
         rollback,
+        reply_queues: ReplyQueues::default(),
         proven: Proven {
             body_bytes: 0,
             exchanges: cx.definition.changes.fixed_exchange().is_none().then(BTreeSet::new),
@@ -214,9 +217,14 @@ impl AmqpDestination {
         batch: &[Message],
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
+        let mut unanswerable = self.reply_queues.refusals(&self.cx, batch).await?;
         let mut unconfirmed = Unconfirmed::new();
         self.connection.wire.transfer = longest_transfer(batch);
         for (at, message) in batch.iter().enumerate() {
+            if let Some(reason) = unanswerable.remove(&at) {
+                verdicts[at] = Verdict::Rejected(reason);
+                continue;
+            }
             if !unconfirmed.is_empty() && !self.proven.covers(message) {
                 break;
             }

@@ -72,7 +72,7 @@ pub(crate) struct Migration {
     pub(crate) reconciles_retained: bool,
     /// The operator has disabled that, because a second connection would end the move's session.
     pub(crate) has_one_client_id: bool,
-    /// Otherwise a move from RabbitMQ also forwards the requests that cannot be answered here.
+    /// Otherwise it also forwards the requests whose replies cannot reach their callers.
     pub(crate) checks_replies: bool,
     /// The operator's choice for messages that go back to ActiveMQ.
     pub(crate) rollback_ids: Option<MessageIds>,
@@ -90,12 +90,14 @@ impl Migration {
             return Err(keys.error(RECONCILE, "is only for moves from an MQTT broker"));
         }
         let names_replies = keys.get(CHECKS_REPLIES).is_some();
-        if names_replies && keys.text("src-protocol")? != Some("amqp091") {
-            return Err(keys.error(CHECKS_REPLIES, "is only for moves from RabbitMQ"));
+        let is_rollback = keys.flag(IS_ROLLBACK)?;
+        let old_protocol = if is_rollback { "dest-protocol" } else { "src-protocol" };
+        if names_replies && !matches!(keys.text(old_protocol)?, Some("amqp091" | "openwire")) {
+            return Err(keys.error(CHECKS_REPLIES, "is only for moves from RabbitMQ or ActiveMQ"));
         }
         Ok(Some(Migration {
             name: name.to_owned(),
-            is_rollback: keys.flag(IS_ROLLBACK)?,
+            is_rollback,
             reconciles_retained,
             has_one_client_id: !reconciles_retained && keys.get(RECONCILE).is_some(),
             checks_replies: !names_replies || keys.flag(CHECKS_REPLIES)?,

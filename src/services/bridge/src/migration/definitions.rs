@@ -6,11 +6,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Move};
-use crate::definition::migration::{IS_ROLLBACK, NAME};
+use crate::definition::migration::{CHECKS_REPLIES, IS_ROLLBACK, NAME};
 
 /// The keys of a bridge forward that the bridge back has too, beside those for AWS.
-const SHARED: [&str; 5] =
-    [NAME, "src-prefetch-count", "reconnect-delay", "order", "dead-letter-queue"];
+const SHARED: [&str; 6] =
+    [NAME, CHECKS_REPLIES, "src-prefetch-count", "reconnect-delay", "order", "dead-letter-queue"];
 
 /// The protocol that the old broker is reached by.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -133,7 +133,7 @@ impl Turning<'_> {
         }
         match self.of_delivery(&here).await {
             // This comes last, because it may look at a message.
-            None => self.of_requests().await,
+            None => self.of_requests(&here).await,
             harm => harm,
         }
     }
@@ -161,9 +161,16 @@ impl Turning<'_> {
         ))
     }
 
-    async fn of_requests(&self) -> Option<String> {
-        self.survey.filter(|it| self.turn == Turn::Forward && it.may_have_callers)?;
-        requests::harm_to_first(self.cx, self.is_preview).await
+    async fn of_requests(&self, here: &Receivers) -> Option<String> {
+        match self.turn {
+            Turn::Forward => {
+                self.survey.filter(|it| it.may_have_callers)?;
+                requests::harm_to_first(self.cx, self.is_preview).await
+            }
+            // Nothing goes back while the queue has a consumer here.
+            _ if here.consumers > 0 || here.messages == 0 => None,
+            Turn::Prepare | Turn::Back => requests::harm_to_callers_here(self.cx).await,
+        }
     }
 
     fn of_virtual_destination(&self) -> Option<String> {
@@ -177,6 +184,7 @@ impl Turning<'_> {
     }
 
     fn of_replies(&self) -> Option<String> {
+        self.cx.definition.migration.as_ref().filter(|it| it.checks_replies)?;
         let survey = self.survey.filter(|_| self.turn == Turn::Forward)?;
         let mut clients = survey.clients.get(self.name)?.iter();
         let caller = clients.find(|it| {
@@ -230,11 +238,7 @@ impl Turning<'_> {
         let bindings = self.layout.bindings(&self.cx.vhost, self.name);
         let (binding, _) = bindings.into_iter().find(|(own, kind)| {
             let mut others = temporary.get(&own.source).into_iter().flatten();
-            others.any(|other| match kind {
-                ExchangeKind::Direct => own.routing_key == other.routing_key,
-                ExchangeKind::Topic => topics::overlap(&own.routing_key, &other.routing_key),
-                _ => true,
-            })
+            others.any(|other| topics::may_share(*kind, &own.routing_key, &other.routing_key))
         })?;
         Some(split_broadcast(&binding.source))
     }

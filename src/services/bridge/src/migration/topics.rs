@@ -1,6 +1,7 @@
 //! The topics whose messages a move brings, as binding keys.
 
 use isthmus_contract::jms::{binding_key, virtual_topic};
+use isthmus_model::ExchangeKind;
 use isthmus_mqtt::convert::topic::swapped_text;
 
 use crate::definition::{Input, JmsSource};
@@ -31,6 +32,15 @@ pub(crate) fn overlap(one: &str, other: &str) -> bool {
             (Some(a), Some(b)) if a == b || a == "*" || b == "*" => {}
             _ => return false,
         }
+    }
+}
+
+/// Whether a message can match both keys at an exchange of this `kind`.
+pub(super) fn may_share(kind: ExchangeKind, one: &str, other: &str) -> bool {
+    match kind {
+        ExchangeKind::Direct => one == other,
+        ExchangeKind::Topic => overlap(one, other),
+        _ => true,
     }
 }
 

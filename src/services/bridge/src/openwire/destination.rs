@@ -15,10 +15,12 @@ use crate::definition::Uri;
 use crate::definition::openwire::MessageIds;
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::Message;
+use crate::migration::requests::ReplyQueues;
 
 struct OpenWireDestination {
     cx: Arc<Context>,
     connection: Connection,
+    reply_queues: ReplyQueues,
 }
 
 pub(crate) async fn open(
@@ -33,7 +35,8 @@ pub(crate) async fn open(
     }
     // A producer creates its destination.
     connection.call(|it, out| it.open_producer(out, to.filter(|_| !cx.is_test))).await?;
-    Ok(Box::new(OpenWireDestination { cx: Arc::clone(cx), connection }))
+    let reply_queues = ReplyQueues::default();
+    Ok(Box::new(OpenWireDestination { cx: Arc::clone(cx), connection, reply_queues }))
 }
 
 impl OpenWireDestination {
@@ -83,9 +86,11 @@ impl OpenWireDestination {
 impl Destination for OpenWireDestination {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
+            let mut unanswerable = self.reply_queues.refusals(&self.cx, batch).await?;
             let mut awaited = HashMap::new();
             for (at, message) in batch.iter().enumerate() {
-                let sent = self.write(message).map(|id| awaited.insert(id, at));
+                let sent = unanswerable.remove(&at).map_or_else(|| self.write(message), Err);
+                let sent = sent.map(|id| awaited.insert(id, at));
                 verdicts[at] = sent.map_or_else(Verdict::Rejected, |_| Verdict::InDoubt);
             }
             self.connection.wire.note_progress();

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use hyper::{Request, Response, StatusCode, header};
 use isthmus_api::migrations::cutover::SENDER_HEADER;
 use isthmus_api::migrations::{OldClient, OldSubscription};
-use isthmus_contract::jms::{binding_key, is_pattern};
+use isthmus_contract::jms::{Destination, binding_key, is_pattern};
 use isthmus_outbound::HttpClient;
 use serde_json::Value as Json;
 use tokio::time::Instant;
@@ -131,8 +131,8 @@ pub(super) type Surveyed = Arc<Result<Survey, String>>;
 pub(crate) struct Surveys {
     /// By whom they were made for.
     latest: tokio::sync::Mutex<HashMap<String, (Instant, Surveyed)>>,
-    /// The reply queue for which each move was last refused.
-    pub(super) reply_queues: parking_lot::Mutex<BTreeMap<Key, String>>,
+    /// The reply address for which each move was last refused.
+    pub(super) reply_addresses: parking_lot::Mutex<BTreeMap<Key, Destination>>,
     /// Held during a switch-off check.
     pub(super) checking: tokio::sync::Mutex<()>,
 }
