@@ -138,6 +138,12 @@ groups:
         annotations:
           summary: "Queues that are filling the memory: {{ $value }}"
           description: *details
+      - alert: IsthmusStorageQuota
+        expr: isthmus_findings{kind="storage_quota", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Virtual hosts at or near their storage quota: {{ $value }}"
+          description: *details
       - alert: IsthmusDiskSlow
         expr: isthmus_findings{kind="disk_slow", severity!="note"} > 0
         for: 1m

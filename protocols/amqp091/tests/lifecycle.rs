@@ -88,7 +88,7 @@ fn publishers_are_told_once_that_they_are_blocked() {
     for (shortage, reason) in [
         (LOW_MEMORY, "low on memory"),
         (LOW_DISK, "low on disk"),
-        (Shortage { memory: true, disk: true, paging: false }, "low on memory & disk"),
+        (Shortage { memory: true, disk: true, ..Shortage::NONE }, "low on memory & disk"),
     ] {
         let mut rig = Rig::running();
         rig.send(&declare_queue(1, "q", FieldTable::default()));
@@ -125,7 +125,7 @@ fn publishes_wait_until_a_shortage_is_over() {
     assert!(matches!(second, AMQPClass::Basic(basic::AMQPMethod::GetEmpty(_))));
     assert!(rig.session.is_holding());
     // The publish still waits when another shortage begins, and when one of two ends.
-    rig.event(Event::Pressure(Shortage { memory: true, disk: true, paging: false }));
+    rig.event(Event::Pressure(Shortage { memory: true, disk: true, ..Shortage::NONE }));
     rig.event(Event::Pressure(LOW_MEMORY));
     assert!(rig.session.is_holding());
     rig.event(Event::Pressure(Shortage::NONE));

@@ -143,6 +143,13 @@ pub struct Limits {
     pub vhost_rates: Rates,
 }
 
+impl Limits {
+    /// Whether any rate is limited.
+    pub(crate) fn has_rates(&self) -> bool {
+        self.user_rates != Rates::default() || self.vhost_rates != Rates::default()
+    }
+}
+
 /// How much may be published in a second; `None` for any amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {

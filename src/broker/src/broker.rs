@@ -821,6 +821,32 @@ impl Broker {
         }
     }
 
+    /// The storage that each virtual host uses; nothing if this node does not lead.
+    pub async fn storage_usage(&self) -> Vec<crate::StorageUsage> {
+        let usage = self.inspect(|leader| leader.dispatcher().storage_usage(leader.ledger()));
+        usage.await.unwrap_or_default()
+    }
+
+    /// Counts a message of `bytes` against the rate limits of a user who has no connection.
+    ///
+    /// # Errors
+    /// How long to wait, if a limit is reached.
+    pub fn admit_request(
+        &self,
+        user: &dyn User,
+        vhost: &Arc<str>,
+        bytes: u64,
+    ) -> Result<(), Duration> {
+        let limits = user.limits(vhost);
+        if !limits.has_rates() {
+            return Ok(());
+        }
+        let share = self.0.connections.registry.share_of(user.name(), vhost);
+        share.allowance(&limits)?;
+        share.charge_amount(1, bytes);
+        Ok(())
+    }
+
     /// While memory is low: the largest queues that cannot go to disk.
     pub async fn largest_in_memory(&self) -> Vec<crate::LargeQueue> {
         if !self.0.pressure.is_memory_low() {

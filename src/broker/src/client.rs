@@ -166,7 +166,7 @@ impl Client {
         self.0.is_closed()
     }
 
-    /// What the node is short of. While that is anything, [`Client::publish`] waits.
+    /// What the node or the virtual host is short of. While that is anything, [`Client::publish`] waits.
     pub fn shortage(&self) -> Shortage {
         self.0.shortage()
     }
@@ -206,14 +206,27 @@ impl Client {
     /// storage. Returns those that were not taken.
     ///
     /// It waits first for as long as a connection would not be read: while the node is short of
-    /// memory or disk, while the user's rate is used up, and while too much that this client has
-    /// published is unanswered.
+    /// memory or disk, at the storage quota, while the user's rate is used up, and while too much that
+    /// this client has published is unanswered.
     ///
     /// # Errors
     /// What the broker refuses. After [`CommandError::NotLeader`] it is not known whether the
     /// messages were published.
     pub async fn publish(&self, batch: Arc<Batch>) -> Result<Vec<PublishException>, CommandError> {
         self.0.wait_to_publish(&batch).await?;
+        self.publish_now(batch).await
+    }
+
+    /// As [`Client::publish`], for messages that leave a queue of the same virtual host. They do not
+    /// wait for its storage quota, because that would keep the queue from draining.
+    ///
+    /// # Errors
+    /// As [`Client::publish`].
+    pub async fn republish(
+        &self,
+        batch: Arc<Batch>,
+    ) -> Result<Vec<PublishException>, CommandError> {
+        self.0.wait_while(&batch, |shortage| shortage.without_quota().is_any()).await?;
         self.publish_now(batch).await
     }
 

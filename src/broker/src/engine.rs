@@ -20,6 +20,7 @@ mod input;
 mod leading;
 mod log_space;
 mod outage;
+mod quotas;
 mod repair;
 mod state_machine;
 mod timekeeping;
@@ -328,6 +329,7 @@ impl Engine {
             self.prefilter.follow(&leading.dispatcher);
             leading.dispatcher.take_changes().into_iter().for_each(|it| self.auditor.report(it));
             self.notices.follow(&mut leading.dispatcher);
+            leading.report_quotas(began, wakes);
             if !is_frozen {
                 leading.post(wakes);
             }

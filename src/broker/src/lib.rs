@@ -117,8 +117,8 @@ pub use isthmus_core::stream::{DEFAULT_RETENTION_MS, FIREHOSE_OFFSET_PREFIX};
 pub use isthmus_core::{AuditStamp, Definition, DefinitionChange, Federated, Settings};
 pub use isthmus_core::{
     CUT_IDLE_TIME, ClientName, Culprit, DeletedMessages, HandoverOptions, LargeQueue, PAUSED,
-    Parked, PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, TrashCandidate, TrashItem,
-    Whereabouts, YIELDING_CONSUMER,
+    Parked, PolicyImpact, Receivers, RetainedUsage, Room, ShareOptions, StorageUsage,
+    TrashCandidate, TrashItem, Whereabouts, YIELDING_CONSUMER,
 };
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;

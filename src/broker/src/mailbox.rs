@@ -21,6 +21,8 @@ pub(crate) struct Mailbox {
     is_held: AtomicBool,
     /// The same for lack of memory, which can last and is reported to the client.
     is_blocked: AtomicBool,
+    /// Whether its virtual host has reached its storage quota.
+    is_at_quota: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +99,16 @@ impl Mailbox {
     /// Returns the waker to call, outside of any lock.
     pub(crate) fn set_blocked(&self, is_blocked: bool) -> Option<Waker> {
         let has_changed = self.is_blocked.swap(is_blocked, Ordering::AcqRel) != is_blocked;
+        has_changed.then(|| self.waker.take())?
+    }
+
+    pub(crate) fn is_at_quota(&self) -> bool {
+        self.is_at_quota.load(Ordering::Acquire)
+    }
+
+    /// Returns the waker to call, outside of any lock.
+    pub(crate) fn set_at_quota(&self, is_at_quota: bool) -> Option<Waker> {
+        let has_changed = self.is_at_quota.swap(is_at_quota, Ordering::AcqRel) != is_at_quota;
         has_changed.then(|| self.waker.take())?
     }
 

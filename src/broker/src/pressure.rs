@@ -57,7 +57,8 @@ impl Pressure {
     pub(crate) fn shortage(&self) -> Shortage {
         let bits = self.shortage.load(Ordering::Acquire);
         let disk = bits & (DISK | DISK_FULL | PEER_DISKS) != 0;
-        Shortage { memory: bits & MEMORY != 0, disk, paging: bits & (PAGING | INBOX) != 0 }
+        let paging = bits & (PAGING | INBOX) != 0;
+        Shortage { memory: bits & MEMORY != 0, disk, paging, quota: false }
     }
 
     /// The same for one session, which the engine may hold by itself.
@@ -66,6 +67,7 @@ impl Pressure {
         Shortage {
             paging: shortage.paging || mailbox.is_held(),
             memory: shortage.memory || mailbox.is_blocked(),
+            quota: mailbox.is_at_quota(),
             ..shortage
         }
     }
@@ -197,8 +199,8 @@ mod tests {
         let pressure = Pressure::new(Arc::default());
         assert_eq!(pressure.shortage(), Shortage::NONE);
         for (memory, disk) in [(true, false), (true, true), (false, true), (false, false)] {
-            pressure.set(Shortage { memory, disk, paging: false });
-            assert_eq!(pressure.shortage(), Shortage { memory, disk, paging: false });
+            pressure.set(Shortage { memory, disk, ..Shortage::NONE });
+            assert_eq!(pressure.shortage(), Shortage { memory, disk, ..Shortage::NONE });
         }
     }
 
@@ -207,7 +209,7 @@ mod tests {
         let pressure = Pressure::new(Arc::default());
         pressure.set_paging(true);
         pressure.set(Shortage { disk: true, ..Shortage::NONE });
-        assert_eq!(pressure.shortage(), Shortage { disk: true, paging: true, memory: false });
+        assert_eq!(pressure.shortage(), Shortage { disk: true, paging: true, ..Shortage::NONE });
         pressure.set_paging(false);
         assert_eq!(pressure.shortage(), Shortage { disk: true, ..Shortage::NONE });
     }

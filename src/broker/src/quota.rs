@@ -40,11 +40,10 @@ struct Level {
 }
 
 impl Default for Bucket {
-    /// It holds next to nothing: otherwise reconnecting would grant another second's worth.
+    /// It is full at any rate. Reconnecting gains nothing, because only full buckets are forgotten.
     fn default() -> Bucket {
-        let level =
-            Level { rates: Rates::default(), messages: 1.0, bytes: 0.0, at: Instant::now() };
-        Bucket(Mutex::new(level))
+        let (messages, bytes) = (f64::INFINITY, f64::INFINITY);
+        Bucket(Mutex::new(Level { rates: Rates::default(), messages, bytes, at: Instant::now() }))
     }
 }
 
@@ -104,11 +103,14 @@ impl Bucket {
         level.bytes -= bytes as f64;
     }
 
-    /// Whether more was taken than is paid for.
-    pub(crate) fn is_in_debt(&self, now: Instant) -> bool {
+    /// Whether a new bucket would allow no more.
+    pub(crate) fn is_full(&self, now: Instant) -> bool {
         let mut level = self.0.lock();
         level.refill(now);
-        level.messages < 0.0 || level.bytes < 0.0
+        // A rate of 0 allows nothing at any level.
+        let is_full =
+            |level: f64, rate: Option<u64>| rate.is_none_or(|r| r == 0 || level >= r as f64);
+        is_full(level.messages, level.rates.messages) && is_full(level.bytes, level.rates.bytes)
     }
 }
 
@@ -134,8 +136,7 @@ impl Share {
     /// How long to wait, if none.
     pub(crate) fn allowance(&self, limits: &Limits) -> Result<u64, Duration> {
         let mut allowed = Ok(u64::MAX);
-        let none = Rates::default();
-        let is_limited = limits.user_rates != none || limits.vhost_rates != none;
+        let is_limited = limits.has_rates();
         self.is_limited.store(is_limited, Ordering::Relaxed);
         if !is_limited {
             return allowed;
@@ -159,8 +160,11 @@ impl Share {
         if !self.is_limited.load(Ordering::Relaxed) {
             return;
         }
-        let messages = batch.records.len() as u64;
-        let bytes = batch.records.iter().map(|record| u64::from(record.body.len)).sum();
+        let messages = batch.records.len() as u32;
+        self.charge_amount(messages.into(), batch.body_bytes(0, messages));
+    }
+
+    pub(crate) fn charge_amount(&self, messages: u64, bytes: u64) {
         self.user.charge(messages, bytes);
         self.vhost.charge(messages, bytes);
     }
@@ -184,8 +188,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bucket_refills_at_its_rate_and_keeps_one_second() {
         let bucket = Bucket::default();
-        assert_eq!(bucket.allowance(PER_SECOND, 1, Instant::now()), Ok(1));
-        bucket.charge(1, 10);
+        assert_eq!(bucket.allowance(PER_SECOND, 1, Instant::now()), Ok(100));
+        bucket.charge(100, 10);
         let wait = bucket.allowance(PER_SECOND, 1, Instant::now()).expect_err("nothing left");
         assert_eq!(wait, Duration::from_millis(10));
         tokio::time::advance(wait).await;
@@ -194,11 +198,12 @@ mod tests {
         assert_eq!(bucket.allowance(PER_SECOND, 1, Instant::now()), Ok(100));
         assert_eq!(bucket.allowance(PER_SECOND, 4, Instant::now()), Ok(25), "one of four");
         bucket.charge(150, 0);
-        assert!(bucket.is_in_debt(Instant::now()));
         let wait = bucket.allowance(PER_SECOND, 1, Instant::now()).expect_err("a debt");
         assert_eq!(wait, Duration::from_millis(510));
         tokio::time::advance(wait).await;
-        assert!(!bucket.is_in_debt(Instant::now()));
+        assert!(!bucket.is_full(Instant::now()));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(bucket.is_full(Instant::now()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -206,14 +211,14 @@ mod tests {
         let rates = Rates { messages: None, bytes: Some(1000) };
         let bucket = Bucket::default();
         assert_eq!(bucket.allowance(rates, 1, Instant::now()), Ok(u64::MAX));
-        bucket.charge(1, 500);
+        bucket.charge(1, 1500);
         let wait = bucket.allowance(rates, 1, Instant::now()).expect_err("a debt");
         assert_eq!(wait, Duration::from_millis(500));
         bucket.charge(1, 100_000);
         let wait = bucket.allowance(rates, 1, Instant::now()).expect_err("a debt");
         assert_eq!(wait, WAIT_MAX, "then the limits are looked at again");
         assert_eq!(bucket.allowance(Rates::default(), 1, Instant::now()), Ok(u64::MAX));
-        assert!(!bucket.is_in_debt(Instant::now()), "without a limit there is no debt");
+        assert!(bucket.is_full(Instant::now()), "without a limit there is no debt");
     }
 
     #[test]

@@ -128,8 +128,8 @@ impl Entered {
 #[derive(Debug, Default)]
 struct Groups {
     by_name: HashMap<Arc<str>, Group>,
-    /// Groups without connections that are kept for their debts, which reconnecting must not clear.
-    indebted: VecDeque<Arc<str>>,
+    /// Groups without connections that are kept until their buckets are full again.
+    refilling: VecDeque<Arc<str>>,
     /// What happens on the channels of all groups.
     channels: Arc<ChannelTotals>,
 }
@@ -139,6 +139,8 @@ struct Groups {
 struct Group {
     connections: u64,
     bucket: Arc<Bucket>,
+    /// Whether it is in [`Groups::refilling`].
+    is_listed: bool,
     /// Counts the channels of all connections.
     channels: Arc<ChannelQuota>,
 }
@@ -148,47 +150,57 @@ impl Groups {
         self.by_name.get(name).map_or(0, |group| group.connections)
     }
 
-    /// One connection more.
-    fn join(&mut self, name: &Arc<str>) -> &Group {
+    fn get_or_add(&mut self, name: &Arc<str>) -> &mut Group {
         self.forget();
-        let group = self.by_name.entry(Arc::clone(name)).or_insert_with(|| Group {
+        self.by_name.entry(Arc::clone(name)).or_insert_with(|| Group {
             channels: Arc::new(ChannelQuota::new(Arc::clone(&self.channels))),
             ..Group::default()
-        });
+        })
+    }
+
+    /// One connection more.
+    fn join(&mut self, name: &Arc<str>) -> &Group {
+        let group = self.get_or_add(name);
         group.connections += 1;
         group
     }
 
+    /// For a request, which does not count as a connection.
+    fn visit(&mut self, name: &Arc<str>) -> (Arc<Bucket>, Arc<ChannelQuota>) {
+        let group = self.get_or_add(name);
+        let shared = (Arc::clone(&group.bucket), Arc::clone(&group.channels));
+        if !std::mem::replace(&mut group.is_listed, true) {
+            self.refilling.push_back(Arc::clone(name));
+        }
+        shared
+    }
+
     /// One connection less.
     fn leave(&mut self, name: &str) {
-        let Some(group) = self.by_name.get_mut(name) else { return };
-        group.connections -= 1;
-        if group.connections > 0 {
-            return;
-        }
-        if group.bucket.is_in_debt(Instant::now()) {
-            self.indebted.push_back(name.into());
-        } else {
-            self.by_name.remove(name);
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.connections -= 1;
+            self.forget_or_list(name);
         }
     }
 
-    /// Forgets two groups whose debts are paid, if the two that were kept longest are such. Each
-    /// connection adds one at the most, so that keeps up.
+    /// Checks the two groups that were kept longest. Each connection or request adds at most one, so
+    /// that keeps up.
     fn forget(&mut self) {
-        for _ in 0..self.indebted.len().min(2) {
-            let Some(name) = self.indebted.pop_front() else { return };
-            match self.by_name.get(&name) {
-                Some(group) if group.connections == 0 => {
-                    if group.bucket.is_in_debt(Instant::now()) {
-                        self.indebted.push_back(name);
-                    } else {
-                        self.by_name.remove(&name);
-                    }
-                }
-                // It is in use again, and is looked at when the last one leaves.
-                _ => {}
-            }
+        for _ in 0..self.refilling.len().min(2) {
+            let Some(name) = self.refilling.pop_front() else { return };
+            self.by_name.get_mut(&name).into_iter().for_each(|group| group.is_listed = false);
+            self.forget_or_list(&name);
+        }
+    }
+
+    fn forget_or_list(&mut self, name: &str) {
+        let is_idle = |group: &&mut Group| group.connections == 0 && !group.is_listed;
+        let Some(group) = self.by_name.get_mut(name).filter(is_idle) else { return };
+        if group.bucket.is_full(Instant::now()) {
+            self.by_name.remove(name);
+        } else {
+            group.is_listed = true;
+            self.refilling.push_back(name.into());
         }
     }
 }
@@ -386,6 +398,13 @@ impl Registry {
             let own = connection.traffic.totals();
             (received + own.0, sent + own.1)
         })
+    }
+
+    /// What one request of `user` shares with the connections.
+    pub(crate) fn share_of(&self, user: &Arc<str>, vhost: &Arc<str>) -> Share {
+        let mut entered = self.entered.lock();
+        let (of_user, channels) = entered.of_users.visit(user);
+        Share::new(of_user, entered.of_vhosts.visit(vhost).0, channels)
     }
 
     /// Wakes every connection, oldest first.

@@ -35,7 +35,9 @@ enum Held {
     Nothing,
     /// A publish.
     Publish,
-    /// More of a message that was begun, and is counted: only a shortage holds it back.
+    /// A publish that does not wait for the quota.
+    Refusable,
+    /// More of a message that was begun, and is counted: only the node's shortage holds it back.
     Rest,
 }
 
@@ -75,11 +77,34 @@ impl PublishGate {
         self.held == Held::Nothing
     }
 
-    /// The same for the next piece of a message that was begun and counted.
+    /// As [`PublishGate::admit`]. If `is_refusable`, the publisher waits for an answer that can be a
+    /// refusal, and a reached quota does not hold the publish back: that would also stop the consumers
+    /// of its connection. The session must then refuse it if [`PublishGate::is_at_quota`].
+    #[inline]
+    pub fn admit_or_refuse(&mut self, is_refusable: bool) -> bool {
+        if !is_refusable {
+            return self.admit();
+        }
+        self.held = if self.is_open_but_for_quota() { Held::Nothing } else { Held::Refusable };
+        self.held == Held::Nothing
+    }
+
+    /// As [`PublishGate::admit`], for the next piece of a message that was begun and counted.
     #[inline]
     pub fn admit_rest(&mut self) -> bool {
-        self.held = if self.shortage.is_any() { Held::Rest } else { Held::Nothing };
+        self.held = if self.shortage.without_quota().is_any() { Held::Rest } else { Held::Nothing };
         self.held == Held::Nothing
+    }
+
+    /// Whether the virtual host has reached its storage quota.
+    #[inline]
+    pub fn is_at_quota(&self) -> bool {
+        self.shortage.quota
+    }
+
+    #[inline]
+    fn is_open_but_for_quota(&self) -> bool {
+        self.allowance > 0 && !self.shortage.without_quota().is_any()
     }
 
     /// A message was taken.
@@ -106,7 +131,8 @@ impl PublishGate {
         match self.held {
             Held::Nothing => false,
             Held::Publish => !self.is_open(),
-            Held::Rest => self.shortage.is_any(),
+            Held::Refusable => !self.is_open_but_for_quota(),
+            Held::Rest => self.shortage.without_quota().is_any(),
         }
     }
 
@@ -148,6 +174,16 @@ mod tests {
         assert!(!gate.admit() && gate.is_holding());
         gate.set_allowance(1);
         assert!(!gate.is_holding() && gate.admit());
+    }
+
+    #[test]
+    fn the_quota_holds_only_publishes_that_cannot_be_refused() {
+        let mut gate = PublishGate::new();
+        gate.set_shortage(Shortage { quota: true, ..LOW_DISK });
+        assert!(!gate.admit_or_refuse(true) && gate.is_holding());
+        gate.set_shortage(Shortage { quota: true, ..Shortage::NONE });
+        assert!(!gate.is_holding() && gate.admit_or_refuse(true) && gate.admit_rest());
+        assert!(!gate.admit_or_refuse(false) && gate.is_holding());
     }
 
     #[test]

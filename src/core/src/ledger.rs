@@ -39,6 +39,7 @@ use crate::paging::Moved;
 use crate::retained::Retained;
 use crate::stream::StreamLedger;
 use crate::topology::{Declared, QueueEntry, Removed, Topology, TopologyError};
+use crate::vhost_bytes::{Account, VhostBytes};
 use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, RunMap};
 
 pub use self::catch_up::Omitted;
@@ -91,6 +92,7 @@ pub struct Ledger {
     unpaged: Unpaged,
     /// How many of its messages are in pages.
     paged_len: u64,
+    vhost_bytes: VhostBytes,
     /// State of a checkpoint that is being read.
     restoring: Restoring,
     /// Large queues that were deleted ([`Ledger::take_deleted`]).
@@ -105,6 +107,7 @@ const LARGE_RUNS: usize = 1000;
 pub struct QueueLedger {
     /// Its virtual host.
     pub vhost: Arc<str>,
+    account: Account,
     /// As it was declared.
     pub def: Arc<QueueDef>,
     /// Unsettled messages; of a stream, its tail.
@@ -161,6 +164,7 @@ impl Ledger {
             index: 0,
             unpaged: Unpaged::default(),
             paged_len: 0,
+            vhost_bytes: VhostBytes::default(),
             restoring: Restoring::default(),
             deleted: Vec::new(),
         }
@@ -250,6 +254,11 @@ impl Ledger {
         self.paged_len
     }
 
+    /// What the stored queues of each virtual host hold, and whose storage the latest entry has changed.
+    pub(crate) fn vhost_bytes(&self) -> &VhostBytes {
+        &self.vhost_bytes
+    }
+
     /// Applies a committed entry, which must be the next in the log.
     ///
     /// # Panics
@@ -265,6 +274,7 @@ impl Ledger {
         self.index = index;
         assert!(entry.time >= self.time, "log time went back");
         self.time = entry.time;
+        self.vhost_bytes.forget_changes();
         for fact in &entry.facts {
             self.apply_fact(fact);
         }
@@ -407,15 +417,21 @@ impl Ledger {
                     self.change(*id, |q| q.runs.annotate(*first, *len, annotations, *enqueued_at));
                 }
             }
-            Fact::Branch { key, branch } => match branch {
-                Some(branch) => self.branches.insert_mut(key.clone(), Arc::clone(branch)),
-                None => drop(self.branches.remove_mut(key)),
-            },
+            Fact::Branch { key, branch } => {
+                self.vhost_bytes.note_change(&key.vhost);
+                match branch {
+                    Some(branch) => self.branches.insert_mut(key.clone(), Arc::clone(branch)),
+                    None => drop(self.branches.remove_mut(key)),
+                }
+            }
             Fact::Stream { queue, change } => self.change(*queue, |q| q.change_stream(change)),
             Fact::EntryNumber(number) => self.number = *number,
             Fact::Setting { key, value } => self.settings.set(key, value.as_ref()),
             Fact::Client { key, change } => self.clients.apply(key, change),
-            Fact::Retain { .. } | Fact::RemoveRetained { .. } => self.apply_retained(fact),
+            Fact::Retain { vhost, .. } | Fact::RemoveRetained { vhost, .. } => {
+                self.vhost_bytes.note_change(vhost);
+                self.apply_retained(fact);
+            }
             Fact::Recall(recalled) => self.apply_recall(recalled),
         }
     }
@@ -457,7 +473,9 @@ impl Ledger {
         if counted.is_some() && !std::mem::replace(&mut queue.shares_bodies, true) {
             self.unpaged.update(false, std::mem::take(&mut before.0), 0, 0);
         }
+        let quota_bytes = queue.quota_bytes();
         change(queue);
+        self.vhost_bytes.update(&queue.vhost, queue.account, quota_bytes, queue.quota_bytes());
         let after = queue.runs.unpaged_bytes();
         self.unpaged.update(queue.shares_bodies, before.0, after, counted.unwrap_or(0));
         queue.shares_bodies &= after > 0;
@@ -468,6 +486,7 @@ impl Ledger {
         if let Some(queue) = self.queues.remove(id) {
             self.unpaged.update(queue.shares_bodies, queue.runs.unpaged_bytes(), 0, 0);
             self.paged_len -= queue.paged_len();
+            self.vhost_bytes.leave(&queue.vhost, queue.account, queue.quota_bytes());
             if queue.runs.count() >= LARGE_RUNS {
                 self.deleted.push(queue);
             }
@@ -538,6 +557,7 @@ impl Ledger {
                 self.note_declared(vhost, || TopologyObject::Queue(Arc::clone(&def.name)));
                 let queue = QueueLedger {
                     vhost: Arc::clone(vhost),
+                    account: self.vhost_bytes.join(vhost),
                     def: Arc::clone(def),
                     runs: RunMap::default(),
                     shares_bodies: false,

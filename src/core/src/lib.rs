@@ -42,6 +42,7 @@ pub mod stream;
 mod testing;
 pub mod topology;
 pub mod trash_record;
+mod vhost_bytes;
 
 pub use dispatcher::{
     AuditStamp, Backlog, CUT_IDLE_TIME, ClientName, ClientStatus, Clock, ConsumerStatistics,
@@ -50,8 +51,8 @@ pub use dispatcher::{
     LinkCount, Links, MemoryLevel, Named, Output, PAUSED, Parked, PolicyImpact, Promotion,
     ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, Receivers, RetainedUsage, Room, RoutingChanges, SEARCHES,
-    SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,
-    TrashCandidate, TrashItem, Warning, Watch, Whereabouts, YIELDING_CONSUMER,
+    SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StorageUsage, StreamStatus,
+    TopicCounters, TrashCandidate, TrashItem, Warning, Watch, Whereabouts, YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement, Recalled};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

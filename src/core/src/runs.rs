@@ -125,6 +125,11 @@ impl MessageRun {
         self.shared_bytes() + queues as u64 * RUN_BYTES
     }
 
+    /// Bytes of heads, bodies and marks, given its `footprint`. This saves a pass over its records.
+    fn stored_bytes(&self, footprint: u64) -> u64 {
+        footprint - RUN_BYTES - u64::from(self.len) * RECORD_BYTES
+    }
+
     /// A mark can hold an SNS envelope. It counts per message, so that splitting a run changes nothing.
     fn mark_bytes(&self) -> u64 {
         let mark = self.annotations.as_ref().and_then(|annotations| annotations.mark.as_ref());
@@ -273,6 +278,15 @@ impl Part {
         }
     }
 
+    /// Its footprint, and about how much disk space its messages take.
+    fn sizes(&self) -> (u64, u64) {
+        let footprint = self.footprint();
+        match self {
+            Part::Here(run) => (footprint, run.stored_bytes(footprint)),
+            Part::Paged(run) => (footprint, run.stored_bytes()),
+        }
+    }
+
     /// Whether its page has all there is to know.
     pub(crate) fn is_paged(&self) -> bool {
         matches!(self, Part::Paged(run) if run.over.is_none())
@@ -298,14 +312,21 @@ pub struct RunMap {
     /// How many of them are in pages.
     paged_len: u64,
     unpaged_bytes: u64,
+    stored_bytes: u64,
     /// Runs below this sequence have been checked for sparse batches.
     swept: Sequence,
 }
 
 impl RunMap {
     /// No messages.
-    pub(crate) const EMPTY: RunMap =
-        RunMap { runs: BTreeMap::new(), len: 0, paged_len: 0, unpaged_bytes: 0, swept: 0 };
+    pub(crate) const EMPTY: RunMap = RunMap {
+        runs: BTreeMap::new(),
+        len: 0,
+        paged_len: 0,
+        unpaged_bytes: 0,
+        stored_bytes: 0,
+        swept: 0,
+    };
 
     /// How many messages.
     pub fn len(&self) -> u64 {
@@ -332,6 +353,11 @@ impl RunMap {
         self.unpaged_bytes
     }
 
+    /// About how much disk space the messages take, or would take.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
+    }
+
     /// Adds a run that overlaps no other.
     pub fn insert(&mut self, run: MessageRun) {
         debug_assert!(run.len > 0);
@@ -340,9 +366,16 @@ impl RunMap {
 
     /// Adds messages that overlap no others.
     pub(crate) fn insert_part(&mut self, part: Part) {
+        let (footprint, stored_bytes) = part.sizes();
+        self.stored_bytes += stored_bytes;
+        self.put(part, footprint);
+    }
+
+    /// The same for messages whose stored bytes are already counted.
+    fn put(&mut self, part: Part, footprint: u64) {
         self.len += part.len();
         self.paged_len += paged_len(&part);
-        self.unpaged_bytes += part.footprint();
+        self.unpaged_bytes += footprint;
         let key = part.first();
         debug_assert!(
             self.next_from(key).is_none_or(|next| next >= part.end()),
@@ -352,6 +385,13 @@ impl RunMap {
         assert!(old.is_none(), "sequence {key} is in the queue already");
     }
 
+    fn put_paged(&mut self, run: PagedRun) {
+        let footprint = paged_footprint(&run);
+        self.put(Part::Paged(run), footprint);
+    }
+
+    /// Takes out a run to change it. Its stored bytes stay counted: adding them up again would cost a
+    /// pass over its page for each acknowledgement.
     fn take(&mut self, key: Sequence) -> Option<Part> {
         let part = self.runs.remove(&key)?;
         self.len -= part.len();
@@ -471,7 +511,9 @@ impl RunMap {
         }
         self.len -= u64::from(part.len);
         // As many runs as there are pieces in the place of one.
-        self.unpaged_bytes = self.unpaged_bytes + RUN_BYTES * pieces - part.footprint();
+        let footprint = part.footprint();
+        self.unpaged_bytes = self.unpaged_bytes + RUN_BYTES * pieces - footprint;
+        self.stored_bytes -= part.stored_bytes(footprint);
         gone(Part::Here(part));
         next
     }
@@ -485,8 +527,12 @@ impl RunMap {
     ) -> Sequence {
         let Some(Part::Paged(mut run)) = self.take(key) else { return end };
         let next = run.end().min(end);
-        if run.remove(from, end, |part| gone(Part::Paged(part))) > 0 {
-            self.insert_part(Part::Paged(run));
+        let left = run.remove(from, end, |part| {
+            self.stored_bytes -= part.stored_bytes();
+            gone(Part::Paged(part));
+        });
+        if left > 0 {
+            self.put_paged(run);
         }
         next
     }
@@ -516,7 +562,7 @@ impl RunMap {
                 self.paged_len -= u64::from(run.left());
                 let (head, tail) = run.split(at);
                 let halves = [head, tail].into_iter().flatten();
-                halves.for_each(|run| self.insert_part(Part::Paged(run)));
+                halves.for_each(|run| self.put_paged(run));
             }
             None => {}
         }
@@ -564,9 +610,10 @@ impl RunMap {
         for (key, part) in self.runs.range_mut(first..end) {
             match part {
                 Part::Here(run) => {
-                    self.unpaged_bytes -= run.mark_bytes();
+                    let before = run.mark_bytes();
                     run.annotations = Some(Arc::clone(annotations));
-                    self.unpaged_bytes += run.mark_bytes();
+                    self.unpaged_bytes = self.unpaged_bytes - before + run.mark_bytes();
+                    self.stored_bytes = self.stored_bytes - before + run.mark_bytes();
                 }
                 Part::Paged(_) => paged.push(*key),
             }
@@ -577,7 +624,7 @@ impl RunMap {
             let moved = Moved { enqueued_at, annotations: Arc::clone(annotations) };
             // The leader had them in one run, so they have one count.
             let count = run.delivery_count(0);
-            self.insert_part(Part::Paged(run.moved(key, moved).with_count(count)));
+            self.put_paged(run.moved(key, moved).with_count(count));
         }
     }
 
@@ -614,7 +661,7 @@ impl RunMap {
                 let alike = (1..rest.len).take_while(|i| rest.delivery_count(*i) == count).count();
                 let Some(alike) = rest.part(at, alike as u64 + 1) else { break };
                 at = alike.end();
-                self.insert_part(Part::Paged(alike.with_count(count + 1)));
+                self.put_paged(alike.with_count(count + 1));
             }
         }
     }

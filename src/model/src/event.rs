@@ -39,7 +39,11 @@ pub enum Event {
     Closed(CloseReason),
 }
 
-/// What a node is short of.
+/// What a publisher is told when its message is refused because of the quota.
+pub const QUOTA_REACHED: &str = "the virtual host has reached its storage quota (max-bytes): \
+                                 consume or delete messages, or raise the limit";
+
+/// What a node, or the virtual host of a session, is short of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shortage {
     /// Memory is above its limit.
@@ -49,11 +53,13 @@ pub struct Shortage {
     /// Messages come in faster than the disk takes the pages that they go to. It is over within
     /// moments, and not told to clients.
     pub paging: bool,
+    /// The virtual host has reached its storage quota.
+    pub quota: bool,
 }
 
 impl Shortage {
     /// Short of nothing.
-    pub const NONE: Shortage = Shortage { memory: false, disk: false, paging: false };
+    pub const NONE: Shortage = Shortage { memory: false, disk: false, paging: false, quota: false };
 
     /// Whether anything is short.
     #[inline]
@@ -65,7 +71,14 @@ impl Shortage {
     /// an operator does something.
     #[inline]
     pub fn is_persistent(self) -> bool {
-        self.memory || self.disk
+        self.memory || self.disk || self.quota
+    }
+
+    /// Only what the node is short of.
+    #[inline]
+    #[must_use]
+    pub fn without_quota(self) -> Shortage {
+        Shortage { quota: false, ..self }
     }
 
     /// The shortage in the words that clients of RabbitMQ know; empty if there is none.
@@ -74,6 +87,7 @@ impl Shortage {
             (true, true) => "low on memory & disk",
             (true, false) => "low on memory",
             (false, true) => "low on disk",
+            (false, false) if self.quota => "at the storage quota of the virtual host",
             (false, false) => "",
         }
     }

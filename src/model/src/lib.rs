@@ -67,7 +67,7 @@ pub use creator::{Creator, TopologyObject};
 pub use delivery::{Delivery, SHARED_BODY_DIVISOR};
 pub use discard::{Author, DiscardReason, Discards};
 pub use encoding::{Encoding, EncodingId, Encodings, may_name_filter_value, may_name_group};
-pub use event::{CloseReason, Event, Shortage};
+pub use event::{CloseReason, Event, QUOTA_REACHED, Shortage};
 pub use filter::{Candidate, Filter, FilterContext, SharedFilter};
 pub use forms::{Form, Forms};
 pub use id_map::{IdMap, IdSet};
@@ -91,7 +91,7 @@ pub use schedule::{
     CronZone, SCHEDULED_ANNOTATION_PREFIX, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule,
 };
 pub use seed::BatchSeed;
-pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
+pub use setting::{MAX_BYTES, SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
 pub use time::{Time, now_ms, unix_ms, utc};
 pub use topology::{
     BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT,

@@ -67,6 +67,9 @@ pub enum SettingKind {
     Progress = 27,
 }
 
+/// The field of [`SettingKind::VhostLimit`] with the storage quota.
+pub const MAX_BYTES: &str = "max-bytes";
+
 /// The field of [`SettingKind::VhostProperties`] that is true if the virtual host must not be deleted.
 pub const VHOST_PROTECTED: &str = "protected_from_deletion";
 

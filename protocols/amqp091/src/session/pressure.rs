@@ -1,6 +1,7 @@
 //! Publishes are left in the input while the node is short of something, or while the client has
 //! published as much as it may for now. Clients that publish are told of a shortage
 //! (connection.blocked and connection.unblocked, RabbitMQ's extension), and not of the limit.
+//! At the storage quota, a channel in confirm mode gets nacks instead.
 
 use amq_protocol::protocol::connection as class;
 use isthmus_contract::Shortage;
@@ -40,7 +41,12 @@ impl Amqp091Session {
             return false;
         }
         self.blocked.publishes = true;
-        let is_admitted = if begins { self.gate.admit() } else { self.gate.admit_rest() };
+        let is_admitted = match begins {
+            true => self
+                .gate
+                .admit_or_refuse(self.gate.is_at_quota() && self.is_confirming(frame.channel)),
+            false => self.gate.admit_rest(),
+        };
         if !is_admitted {
             self.tell_pressure();
         }
@@ -50,7 +56,8 @@ impl Amqp091Session {
     /// Tells a client that publishes when a shortage begins to hold it back, and when it is over.
     fn tell_pressure(&mut self) {
         let (shortage, Blocked { publishes, told }) = (self.gate.shortage(), self.blocked);
-        let blocked = shortage.is_persistent() && publishes;
+        let waits_for_quota = shortage.quota && self.gate.is_holding();
+        let blocked = publishes && (shortage.without_quota().is_persistent() || waits_for_quota);
         if blocked == told || !self.peer.blocked || !matches!(self.phase, Phase::Running) {
             return;
         }

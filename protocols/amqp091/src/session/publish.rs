@@ -4,9 +4,10 @@
 use amq_protocol::protocol::{AMQPClass, confirm};
 use bytes::Bytes;
 use isthmus_contract::{
-    ChannelPermit, CommandError, ConfirmRun, Confirms, PublishException, PublishRefusal, Reply,
+    ChannelPermit, Command, CommandError, ConfirmRun, Confirms, PublishException, PublishRefusal,
+    Reply,
 };
-use isthmus_model::{Record, RecordFlags, Span, Token, TransactionId, TtlMs};
+use isthmus_model::{DiscardReason, Record, RecordFlags, Span, Token, TransactionId, TtlMs};
 
 use crate::codec::deliver::{self, Content, Route};
 use crate::codec::frame::{self, Frame};
@@ -169,16 +170,21 @@ impl Amqp091Session {
     pub(super) fn close_batch(&mut self) {
         let Some(batch) = self.out.open.take() else { return };
         let named = batch.records.iter().any(|r| r.exchange.len > 0);
-        self.note_published(batch.channel, batch.token, batch.records.len(), named);
-        self.out.stage_batch(batch);
+        if self.note_published(batch.channel, batch.token, batch.records.len(), named) {
+            self.out.stage_batch(batch);
+        }
     }
 
-    fn note_published(&mut self, number: u16, token: Token, len: usize, named: bool) {
+    /// Returns false if the messages were refused because of the quota.
+    fn note_published(&mut self, number: u16, token: Token, len: usize, named: bool) -> bool {
         if self.reader == Reader::Unknown {
             self.reader = Reader::OnlyPublishes;
         }
-        let Some(channel) = self.open_channel(number) else { return };
-        channel.publishing.push_back(Publishing { token, named });
+        let is_refused = self.gate.is_at_quota() && self.is_confirming(number);
+        let Some(channel) = self.open_channel(number) else { return true };
+        if !is_refused {
+            channel.publishing.push_back(Publishing { token, named });
+        }
         let confirms = match &mut channel.mode {
             Mode::Confirm(confirms) => {
                 confirms.published(token, len as u32);
@@ -189,6 +195,12 @@ impl Amqp091Session {
         if let Some(permit) = &mut channel.permit {
             permit.published(len as u64, confirms);
         }
+        if is_refused {
+            self.refuse_batch(number, token);
+            self.out
+                .stage(Command::Discarded { reason: DiscardReason::Refused, count: len as u32 });
+        }
+        !is_refused
     }
 
     /// Takes a `basic.publish` whose content is still to come.
@@ -323,8 +335,9 @@ impl Amqp091Session {
             return;
         };
         let token = self.out.publish_token(number);
-        self.note_published(number, token, 1, record.exchange.len > 0);
-        self.out.stage(outgoing::publish(token, transaction, chunk, vec![record]));
+        if self.note_published(number, token, 1, record.exchange.len > 0) {
+            self.out.stage(outgoing::publish(token, transaction, chunk, vec![record]));
+        }
     }
 
     pub(super) fn confirm_select(&mut self, number: u16, nowait: bool) -> Handled {
@@ -437,7 +450,7 @@ impl Amqp091Session {
         confirms.done(token, refused, |run| say_confirm(out, permit.as_mut(), number, run));
     }
 
-    fn is_confirming(&self, number: u16) -> bool {
+    pub(super) fn is_confirming(&self, number: u16) -> bool {
         let slot = self.channels.get(usize::from(number));
         matches!(slot, Some(Slot::Open(channel)) if matches!(channel.mode, Mode::Confirm(_)))
     }

@@ -232,7 +232,9 @@ impl Amqp10Session {
             && let Node::Messages(_) = publisher.node
         {
             match publisher.partial {
-                None if self.gate.admit() => self.gate.count(),
+                None if self.gate.admit_or_refuse(!transfer.settled || txn.is_some()) => {
+                    self.gate.count();
+                }
                 Some(_) if self.gate.admit_rest() => {}
                 _ => return Ok(()),
             }
@@ -317,6 +319,10 @@ impl Amqp10Session {
             }
             Some(Node::Coordinator { .. }) => self.control(&message),
             Some(Node::Management(pair)) => self.manage(&pair.clone(), &message),
+            // It was sent before the client saw that it has no credit.
+            Some(Node::Messages(_)) if self.gate.is_at_quota() && received.is_confirmed() => {
+                Err(Fault::new(LIMIT_EXCEEDED, isthmus_model::QUOTA_REACHED))
+            }
             Some(Node::Messages(_)) | None => self.publish_one(message),
         };
         if let Err(fault) = result {

@@ -181,13 +181,14 @@ pub(crate) async fn may_put(
     find_for(shared, subscriber, parse(arn)?).await.map(drop)
 }
 
-/// Puts records with the rights of a subscriber.
+/// Puts records with the rights of a subscriber whose topic is in the virtual host `from`.
 ///
 /// # Errors
 /// A [sender's error](Error::is_of_sender) if trying again does not help.
 pub(crate) async fn put_as(
     shared: &Shared,
     subscriber: &Subscriber,
+    from: &str,
     arn: &str,
     records: &[&[u8]],
 ) -> Result<(), Error> {
@@ -202,7 +203,10 @@ pub(crate) async fn put_as(
     let (writer, batch) = (writer(shared, &stream).await?, batch.finish());
     if !batch.records.is_empty() {
         check_room(shared, &stream, &batch)?;
-        writer.admit(&batch)?;
+        // Within its own virtual host, the message already counts towards the quota.
+        if *stream.key.vhost != *from && writer.shortage().quota {
+            return Err(CommandError::Unavailable(isthmus_model::QUOTA_REACHED.into()).into());
+        }
         append(&writer, arn.account, arn.name, batch).await?;
     }
     Ok(())

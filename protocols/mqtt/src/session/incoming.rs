@@ -117,6 +117,10 @@ struct Run {
     answers: Vec<Answer>,
 }
 
+fn deletes_retained(publish: &Publish<'_>) -> bool {
+    publish.retain && publish.payload.is_empty()
+}
+
 impl MqttSession {
     /// Takes the publishes that `input` begins with into one batch; returns whether there were any.
     /// An incomplete packet ends the run, and so does a publish for [`MqttSession::publish_one`].
@@ -127,6 +131,11 @@ impl MqttSession {
         while run.len < CHUNK_BYTES_MAX {
             let bytes = &input.bytes()[run.len..];
             if bytes.first().is_none_or(|first| Kind::of(*first) != Kind::Publish) {
+                break;
+            }
+            if self.gate.is_at_quota() {
+                // `publish_one` takes what is admitted.
+                self.gate.admit_or_refuse(self.passes_quota(bytes));
                 break;
             }
             if !self.gate.admit() {
@@ -176,7 +185,21 @@ impl MqttSession {
         failed.map(|()| any)
     }
 
-    /// Takes a publish whose topic is an alias or is reserved, or whose payload is too large.
+    /// Whether the publish that `bytes` begin with need not wait for the storage quota: it can be
+    /// refused, it deletes a retained message, or it cannot be read yet.
+    fn passes_quota(&self, bytes: &[u8]) -> bool {
+        let Ok(Some(frame)) = frame::next(bytes, self.config.packet_bytes_max) else { return true };
+        let (version, mut shapes) = (self.version(), Shapes::default());
+        Publish::read_after(&frame, version, Sender::Client, "", &mut shapes)
+            .map_or(true, |publish| self.is_refusable(&publish) || deletes_retained(&publish))
+    }
+
+    fn is_refusable(&self, publish: &Publish<'_>) -> bool {
+        self.version() == Version::V5 && publish.qos != Qos::AtMostOnce
+    }
+
+    /// Takes a publish whose topic is an alias or is reserved, whose payload is too large, or that
+    /// arrives at the storage quota.
     pub(super) fn publish_one(&mut self, publish: &Publish<'_>) -> Result<(), Fault> {
         self.check_publish(publish)?;
         let known;
@@ -199,6 +222,15 @@ impl MqttSession {
         if self.is_too_large(publish) {
             self.report(ClientProblem::TooLarge, topic);
             self.deny(publish, ReasonCode::PACKET_TOO_LARGE);
+            return Ok(());
+        }
+        // The repetition of a stored message gets its usual answer.
+        if self.gate.is_at_quota()
+            && !deletes_retained(publish)
+            && self.is_refusable(publish)
+            && self.known_as(publish, topic).is_none()
+        {
+            self.deny(publish, ReasonCode::QUOTA_EXCEEDED);
             return Ok(());
         }
         let mut answers = Vec::new();

@@ -121,7 +121,12 @@ impl OpenWireSession {
         }
         let request = Request::read(r).map_err(malformed)?;
         if types::is_message(kind) && self.phase == Phase::Running {
-            if !self.gate.admit() {
+            // The commit of a transaction reports what its asynchronous sends could not.
+            let is_refusable = self.gate.is_at_quota()
+                && (request.waits
+                    || Message::read(&mut Reader(r.0), self.peer.version)
+                        .is_ok_and(|message| message.transaction.is_some()));
+            if !self.gate.admit_or_refuse(is_refusable) {
                 return Ok(false);
             }
             let message = Message::read(r, self.peer.version).map_err(malformed)?;

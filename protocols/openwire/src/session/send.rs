@@ -208,7 +208,10 @@ impl OpenWireSession {
         self.gate.count();
         if let Err(fault) = &added {
             self.transactions.fail(message.transaction.as_ref(), fault);
-            self.refuse(request, fault);
+            // Frameworks close a connection that reports an error, with its consumers.
+            if request.waits || message.transaction.is_none() || !self.gate.is_at_quota() {
+                self.refuse(request, fault);
+            }
             if message.compressed {
                 // Inflating it may have taken long: other connections get a turn before the next.
                 self.wait_for_broker(Wait::Nothing);
@@ -290,6 +293,10 @@ impl OpenWireSession {
                 }
                 Repeat::SameRequest => return Ok(()),
             }
+        }
+        // A request stores only its reply, and may remove scheduled messages.
+        if self.gate.is_at_quota() && !self.sending.is_request {
+            return Err(Exception::ResourceAllocation.with(isthmus_model::QUOTA_REACHED));
         }
         let Requested { schedule, is_retained, names_user } =
             message.properties.map(check_properties).transpose()?.unwrap_or_default();

@@ -216,6 +216,16 @@ pub enum RecordEncoding {
     Base64,
 }
 
+impl RecordEncoding {
+    /// About how many bytes `data` stands for.
+    pub fn decoded_len(self, data: &str) -> usize {
+        match self {
+            RecordEncoding::String => data.len(),
+            RecordEncoding::Base64 => data.len() / 4 * 3,
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct KinesisRecordId {
     pub shard: String,

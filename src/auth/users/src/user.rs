@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock, OnceLock};
 
-use isthmus_model::{Action, Resource, Table, Value, presence};
+use isthmus_model::{Action, MAX_BYTES, Resource, Table, Value, presence};
 use isthmus_pattern::{Literals, Pattern, PatternError};
 use thiserror::Error;
 
@@ -526,6 +526,8 @@ pub struct Limits {
     pub channels_max: Option<u64>,
     /// Queues (virtual hosts).
     pub queues_max: Option<u64>,
+    /// Bytes of stored messages (virtual hosts).
+    pub bytes_max: Option<u64>,
     /// Messages published in a second.
     pub publishes_per_second_max: Option<u64>,
     /// Bytes of the bodies of messages published in a second.
@@ -538,8 +540,8 @@ impl Limits {
         ["max-connections", "max-channels", MAX_PUBLISHES, MAX_PUBLISH_BYTES];
 
     /// The names of limits of virtual hosts; the first two are RabbitMQ's.
-    pub const OF_VHOSTS: [&str; 4] =
-        ["max-connections", "max-queues", MAX_PUBLISHES, MAX_PUBLISH_BYTES];
+    pub const OF_VHOSTS: [&str; 5] =
+        ["max-connections", "max-queues", MAX_BYTES, MAX_PUBLISHES, MAX_PUBLISH_BYTES];
 
     /// Reads a setting of kind [`UserLimit`](isthmus_model::SettingKind::UserLimit), whose limits
     /// are [`Limits::OF_USERS`], or [`VhostLimit`](isthmus_model::SettingKind::VhostLimit). A
@@ -563,6 +565,7 @@ impl Limits {
                 "max-connections" => &mut limits.connections_max,
                 "max-channels" => &mut limits.channels_max,
                 "max-queues" => &mut limits.queues_max,
+                MAX_BYTES => &mut limits.bytes_max,
                 MAX_PUBLISHES => &mut limits.publishes_per_second_max,
                 MAX_PUBLISH_BYTES => &mut limits.publish_bytes_per_second_max,
                 _ => continue,

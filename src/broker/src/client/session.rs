@@ -6,7 +6,9 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::join_all;
 use isthmus_contract::{CloseReason, Command, Event};
-use isthmus_model::{Batch, CommandError, ConsumerId, Credit, Reply, SessionId, Time, Token};
+use isthmus_model::{
+    Batch, CommandError, ConsumerId, Credit, Reply, SessionId, Shortage, Time, Token,
+};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -372,9 +374,18 @@ impl ClientSession {
     /// # Errors
     /// If the session is over.
     pub(super) async fn wait_to_publish(&self, batch: &Batch) -> Result<(), CommandError> {
+        self.wait_while(batch, Shortage::is_any).await
+    }
+
+    /// The same, for only the shortages that `holds` selects.
+    pub(super) async fn wait_while(
+        &self,
+        batch: &Batch,
+        holds: fn(Shortage) -> bool,
+    ) -> Result<(), CommandError> {
         let Some(Limited { principal, share, .. }) = self.limited.as_deref() else { return Ok(()) };
         loop {
-            poll_fn(|cx| self.poll_may_publish(cx)).await?;
+            poll_fn(|cx| self.poll_may_publish(cx, holds)).await?;
             let Some(share) = share else { return Ok(()) };
             match share.allowance(&principal.user.limits(&principal.vhost)) {
                 Ok(_) => {
@@ -395,6 +406,9 @@ impl ClientSession {
         let refused = |why: &str| Err(CommandError::Limit(format!("{why}: try again later")));
         let has_room = self.inbox.lock().has_room_to_publish(self.common.publish_bytes_max)?;
         let shortage = self.shortage();
+        if shortage.quota {
+            return Err(CommandError::Limit(isthmus_model::QUOTA_REACHED.to_owned()));
+        }
         if shortage.is_persistent() {
             return refused(&format!("the broker is {}", shortage.reason()));
         }
@@ -409,19 +423,23 @@ impl ClientSession {
         Ok(())
     }
 
-    pub(super) fn shortage(&self) -> isthmus_model::Shortage {
+    pub(super) fn shortage(&self) -> Shortage {
         self.common.pressure.shortage_for(&self.mailbox)
     }
 
-    fn poll_may_publish(&self, cx: &mut Context<'_>) -> Poll<Result<(), CommandError>> {
+    fn poll_may_publish(
+        &self,
+        cx: &mut Context<'_>,
+        holds: fn(Shortage) -> bool,
+    ) -> Poll<Result<(), CommandError>> {
         let mut inbox = self.inbox.lock();
         if !inbox.may_publish(self.common.publish_bytes_max, cx)? {
             return Poll::Pending;
         }
-        if self.shortage().is_any() {
+        if holds(self.shortage()) {
             inbox.wait_to_publish(cx);
             // Had it ended before the waker was there, nobody would wake this.
-            if self.shortage().is_any() {
+            if holds(self.shortage()) {
                 return Poll::Pending;
             }
         }

@@ -17,6 +17,7 @@ use isthmus_storage::EncodeEntry;
 use super::backpressure::HeldSessions;
 use super::log_space::LargeEntries;
 use super::outage::Outage;
+use super::quotas::VhostSessions;
 use super::{Input, Wakes};
 use crate::changes::Auditor;
 use crate::clock::ClockSource;
@@ -115,6 +116,7 @@ pub(crate) struct Leading {
     /// Those of the other closed sessions, each until so many entries are committed.
     closed: VecDeque<(u64, SessionId, Arc<Mailbox>)>,
     pub(super) held_sessions: HeldSessions,
+    pub(super) vhost_sessions: VhostSessions,
     pub(super) clock: ClockSource,
     /// The term of its entries.
     term: u64,
@@ -156,6 +158,7 @@ impl Leading {
             closing: Vec::new(),
             closed: VecDeque::new(),
             held_sessions: HeldSessions::default(),
+            vhost_sessions: VhostSessions::default(),
             clock,
             term: ledger.term(),
             number: 0,
@@ -241,6 +244,7 @@ impl Leading {
                     notes.left(session);
                 }
                 self.dispatcher.close_session(ledger, session);
+                self.vhost_sessions.remove(session);
                 self.closing.extend(self.mailboxes.remove_entry(&session));
             }
             Input::Refuse { session, token, error, transaction } => {
@@ -270,6 +274,13 @@ impl Leading {
         let nowhere = Arc::from("");
         self.dispatcher.open_session(session, vhost.unwrap_or(&nowhere), user);
         self.mailboxes.insert(session, Arc::clone(mailbox));
+        if let Some(vhost) = vhost {
+            self.vhost_sessions.add(session, vhost);
+            if let Some(waker) = mailbox.set_at_quota(self.dispatcher.is_at_quota(vhost)) {
+                // As for the answer that follows.
+                waker.wake();
+            }
+        }
         Ok(Reply::Ok)
     }
 
@@ -477,6 +488,7 @@ impl Leading {
         let mut sessions = Vec::with_capacity(self.mailboxes.len());
         for (session, mailbox) in std::mem::take(&mut self.mailboxes) {
             mailbox.send(Event::Closed(CloseReason::NotLeader));
+            self.vhost_sessions.remove(session);
             sessions.push(session);
             self.closing.push((session, mailbox));
         }

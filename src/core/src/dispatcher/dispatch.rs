@@ -52,6 +52,7 @@ impl Dispatcher {
             self.resume_suspended(ledger);
         }
         self.limit_parking(ledger);
+        self.check_remaining_quotas(ledger);
         self.routing.recalls.forget_finished(&self.turn);
         self.report_advisories();
         self.stats.losses.write_due(&mut self.turn);
@@ -202,6 +203,7 @@ impl Dispatcher {
         };
         next.min(monotonic)
             .min(self.takes.next_end())
+            .min(self.turn.quotas.next_due())
             .min(self.stats.losses.next_due())
             .min(self.stats.advisories.next_due().max(self.turn.clock.monotonic))
     }

@@ -17,7 +17,7 @@
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
 //! | out of a queue | [`consumers`], [`streams`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
-//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`presence`], [`shedding`] | [`federation`], [`handover`] |
+//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`presence`], [`shedding`], [`quotas`], [`federation`], [`handover`] |
 //!
 //! # A turn
 //!
@@ -55,6 +55,7 @@ mod leases;
 mod presence;
 mod preview;
 mod queues;
+mod quotas;
 mod receivers;
 mod routing;
 mod sessions;
@@ -97,6 +98,7 @@ pub use self::handover::{HandoverOptions, Promotion};
 pub use self::preview::{PolicyImpact, Room};
 pub use self::queues::CUT_IDLE_TIME;
 pub use self::queues::{Federated, PAUSED, Parked, SEARCHES};
+pub use self::quotas::StorageUsage;
 pub use self::receivers::Receivers;
 pub use self::routing::RetainedUsage;
 pub use self::sessions::Output;
@@ -166,6 +168,7 @@ impl Dispatcher {
         dispatcher.finish_deletions(ledger);
         dispatcher.await_consumers();
         dispatcher.report_reset(ledger);
+        dispatcher.recover_quotas(ledger);
         dispatcher
     }
 
@@ -249,6 +252,7 @@ impl Dispatcher {
         for effect in self.turn.proposals.commit() {
             self.take_effect(ledger, effect);
         }
+        self.check_committed_quotas(ledger);
         self.resume_moves();
     }
 
@@ -266,7 +270,11 @@ impl Dispatcher {
             Effect::Resume { session } => self.resume(ledger, session),
             Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
             Effect::FollowRabbitMqVersion => self.topology_editor().follow_rabbitmq_version(ledger),
-            Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
+            Effect::ApplyQuota { vhost } => self.read_quota(ledger, &vhost),
+            Effect::ForgetPolicies { vhost } => {
+                self.catalog.forget_policies(&vhost);
+                self.read_quota(ledger, &vhost);
+            }
             Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
             Effect::Report { change } => {
                 self.stats.events.note_user(&change);

@@ -3,6 +3,8 @@
 use isthmus_model::{QueueId, Sequence};
 
 use super::{Ledger, QueueLedger};
+use crate::stream::StreamLedger;
+use crate::vhost_bytes::MESSAGE_OVERHEAD_BYTES;
 use crate::{MessageRun, Part};
 
 impl Ledger {
@@ -52,18 +54,20 @@ impl Ledger {
 impl QueueLedger {
     /// How many messages it has.
     pub fn stored_messages(&self) -> u64 {
-        self.stream.as_ref().map_or(self.runs.len(), |stream| self.next - stream.first.sequence)
+        // While a checkpoint is read, a stream has its beginning before its end.
+        let of_stream = |stream: &StreamLedger| self.next.saturating_sub(stream.first.sequence);
+        self.stream.as_deref().map_or(self.runs.len(), of_stream)
     }
 
     /// About how much disk space they take.
     pub fn stored_bytes(&self) -> u64 {
-        if let Some(stream) = &self.stream {
-            return stream.bytes - stream.first.bytes;
-        }
-        let bytes = |part: &Part| match part {
-            Part::Here(run) => run.payload_bytes(),
-            Part::Paged(run) => run.page.bytes() * part.len() / u64::from(run.page.count.max(1)),
-        };
-        self.runs.iter().map(bytes).sum()
+        let of_stream = |stream: &StreamLedger| stream.bytes.saturating_sub(stream.first.bytes);
+        self.stream.as_deref().map_or(self.runs.stored_bytes(), of_stream)
+    }
+
+    /// What they count towards the quota of its virtual host.
+    #[inline]
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        self.stored_bytes() + self.stored_messages() * MESSAGE_OVERHEAD_BYTES
     }
 }

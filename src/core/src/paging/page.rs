@@ -370,6 +370,12 @@ impl PagedRun {
         self.over_left(|position, len| self.page.sizes.sum(position, len))
     }
 
+    /// The same with an equal share for each message of the rest of the page, which has their heads.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let share = (self.page.bytes() - self.page.body_bytes) / u64::from(self.page.count.max(1));
+        self.body_bytes() + u64::from(self.left) * share
+    }
+
     fn over_left(&self, mut each: impl FnMut(u32, u32) -> u64) -> u64 {
         let mut sum = 0;
         let mut at = self.next_left(0);

@@ -566,7 +566,7 @@ impl Topology {
     }
 
     /// How many of those count towards `max-queues`.
-    pub(crate) fn limited_queue_count(&self, vhost: &str) -> Result<usize, TopologyError> {
+    pub fn limited_queue_count(&self, vhost: &str) -> Result<usize, TopologyError> {
         Ok(self.vhost(vhost)?.limited_queue_count())
     }
 

@@ -177,7 +177,7 @@ impl State {
         }
         stats.disk_free_bytes = measured.disk_free_bytes;
         let now = (stats.memory, stats.disk);
-        (now != before).then_some(Shortage { memory: now.0, disk: now.1, paging: false })
+        (now != before).then_some(Shortage { memory: now.0, disk: now.1, ..Shortage::NONE })
     }
 }
 
@@ -267,7 +267,7 @@ mod tests {
         };
         assert_eq!(
             state.look(look(2000, 0)),
-            Some(Shortage { memory: true, disk: true, paging: false })
+            Some(Shortage { memory: true, disk: true, ..Shortage::NONE })
         );
         assert_eq!(state.look(look(0, 0)), Some(Shortage { disk: true, ..Shortage::NONE }));
         assert_eq!(state.look(look(0, 2000)), Some(Shortage::NONE));

@@ -21,6 +21,7 @@ impl Courier {
             line.as_bytes()
         };
         let subscriber = stored_subscriber(&subscription.subscriber)?;
-        Ok(firehose::put_as(&self.shared, &subscriber, &subscription.endpoint, &[record]).await?)
+        let (from, arn) = (&subscription.key.vhost, &subscription.endpoint);
+        Ok(firehose::put_as(&self.shared, &subscriber, from, arn, &[record]).await?)
     }
 }

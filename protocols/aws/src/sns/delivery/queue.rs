@@ -35,6 +35,10 @@ impl Courier {
             true => self.client.clone(),
             false => service_client(&shared.broker, &vhost).await.map_err(Error::from)?,
         };
+        // Within its own virtual host, the message already counts towards the quota.
+        if vhost != subscription.key.vhost && client.shortage().quota {
+            return Err(Failure::Temporary(isthmus_model::QUOTA_REACHED.to_owned()).into());
+        }
         let queue = shared.queues.get(&client, &vhost, name).await?;
         let signer = match subscription.protocol {
             Protocol::Sqs => shared.sns().signing.for_queues(shared).await?,

@@ -58,6 +58,9 @@ impl Deliverer<'_> {
         transfer: &Transfer,
     ) -> Result<Option<u64>, CommandError> {
         let (from, _) = self.catalog.usable_queue(self.sessions, session, &transfer.from)?;
+        if transfer.copies && self.turn.quotas.is_reached(&self.sessions.vhost_of(session)?) {
+            return Err(CommandError::Limit(isthmus_model::QUOTA_REACHED.to_owned()));
+        }
         // Delayed messages return from the trash to their holding queue, and keep their due times.
         let stays_delayed = transfer.to.starts_with(HOLDING_PREFIX)
             && self.queues.get(from).and_then(Queue::trashed_from) == Some(&*transfer.to);

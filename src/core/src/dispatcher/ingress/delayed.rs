@@ -58,8 +58,8 @@ impl Ingress<'_> {
     /// Publishes the due messages of a holding queue, and sets the timer for the next.
     pub(crate) fn release_due(&mut self, ledger: &Ledger, id: QueueId) {
         self.read_delays(ledger, id);
-        let (now, has_alarm) = (self.turn.clock.log, self.turn.has_alarm);
-        self.delays(id).filter(|_| !has_alarm).into_iter().for_each(Delays::resume_paused);
+        let (now, is_paused) = (self.turn.clock.log, self.pauses_recurring_jobs(id));
+        self.delays(id).filter(|_| !is_paused).into_iter().for_each(Delays::resume_paused);
         loop {
             if self.turn.is_budget_spent() {
                 return self.queues.postpone_queue(id);

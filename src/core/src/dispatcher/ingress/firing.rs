@@ -58,11 +58,17 @@ impl Ingress<'_> {
         state(job, DUE).map_or_else(first, Time)
     }
 
+    /// Whether the publishers of a holding queue's virtual host are blocked. A recurring job has no
+    /// publisher that could be blocked instead.
+    pub(super) fn pauses_recurring_jobs(&self, id: QueueId) -> bool {
+        self.turn.has_alarm
+            || self.queues.get(id).is_some_and(|queue| self.turn.quotas.is_reached(&queue.vhost))
+    }
+
     /// Fires a job that was `due`, and has been popped from its timetable.
     pub(super) fn fire(&mut self, ledger: &Ledger, id: QueueId, job: &MessageRun, due: Time) {
         let (schedule, now) = (self.schedule_of(job), self.turn.clock.log);
-        if schedule.recurs() && self.turn.has_alarm {
-            // It has no publisher that could be blocked instead.
+        if schedule.recurs() && self.pauses_recurring_jobs(id) {
             self.delays(id).into_iter().for_each(|delays| delays.pause(job.first, due));
             return;
         }

@@ -1,7 +1,7 @@
 //! Statistics and warnings for operators.
 //!
 //! [`Stats`] owns the broker's counters, the totals of all queues and the counters of exchanges. It
-//! borrows the queues, each of which keeps its own counters. No decision depends on any of this.
+//! borrows the queues, each of which keeps its own counters. Only storage quotas depend on any of this.
 
 mod backlog;
 mod contents;
@@ -29,6 +29,7 @@ use super::advisories::{Advisories, Fate};
 use super::presence::Events;
 use super::queues::{Queue, Queues};
 use crate::MessageRun;
+use crate::vhost_bytes::VhostBytes;
 
 pub use self::backlog::Backlog;
 pub(crate) use self::backlog::is_polling;
@@ -49,6 +50,8 @@ pub(crate) struct Stats {
     pub(crate) events: Events,
     pub(crate) traffic: Traffic,
     pub(crate) losses: Losses,
+    /// What the messages that are not in the log count towards quotas.
+    pub(crate) transient_bytes: VhostBytes,
     totals: Totals,
     exchanges: NamedTable<ExchangeCounters>,
     topics: NamedTable<TopicCounters>,
@@ -73,6 +76,7 @@ impl Stats {
     /// A queue is deleted; `left` others remain.
     pub(crate) fn forget_queue(&mut self, queue: &mut Queue, left: usize) {
         self.totals.forget(queue, left);
+        queue.uncount_transient(&mut self.transient_bytes);
         self.advisories.forget_queue(queue);
         self.events.note_deleted_queue(queue);
         self.note_deleted(queue);

@@ -17,6 +17,7 @@ use crate::dispatcher::consumers::Consumer;
 use crate::dispatcher::queues::{Queue, Queues};
 use crate::dispatcher::topology::Catalog;
 use crate::dispatcher::turn::Turn;
+use crate::vhost_bytes::{Account, MESSAGE_OVERHEAD_BYTES, VhostBytes};
 
 /// Changes that may be listed beyond twice the number of queues. Only deleted queues make a list
 /// longer than that, and only if nobody takes it any more.
@@ -161,6 +162,8 @@ pub(crate) struct StatsTracker {
     read_at: Option<Time>,
     /// Its acknowledgements then.
     noted_acks: u64,
+    /// Where its transient messages count towards a quota, and how much.
+    transient: Option<(Account, u64)>,
 }
 
 /// Totals, and the list of changes.
@@ -297,6 +300,24 @@ impl Queue {
         (now.ready_bytes + now.ready * OVERHEAD_BYTES).saturating_sub(in_memory)
     }
 
+    #[inline]
+    fn count_transient(&mut self, totals: &mut VhostBytes) {
+        let runs = self.volatile();
+        let bytes = runs.stored_bytes() + runs.len() * MESSAGE_OVERHEAD_BYTES;
+        if bytes != self.stats.as_ref().and_then(|stats| stats.transient).map_or(0, |it| it.1) {
+            let counted = self.stats_mut().transient;
+            let (account, before) = counted.unwrap_or_else(|| (totals.join(&self.vhost), 0));
+            totals.update(&self.vhost, account, before, bytes);
+            self.stats_mut().transient = Some((account, bytes));
+        }
+    }
+
+    pub(super) fn uncount_transient(&mut self, totals: &mut VhostBytes) {
+        if let Some((account, bytes)) = self.stats.as_mut().and_then(|it| it.transient.take()) {
+            totals.leave(&self.vhost, account, bytes);
+        }
+    }
+
     /// For how long its subscriber has had a backlog.
     pub(crate) fn behind_for(&self, now: Time) -> Duration {
         let since = self.stats.as_ref().and_then(|stats| stats.behind_since);
@@ -372,9 +393,11 @@ impl Stats {
     /// Takes the amounts of a queue into the totals, and lists it if they or its counters have
     /// changed.
     pub(crate) fn update_queue(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
-        let Some(queue) = queues.get_mut(id).filter(|queue| queue.is_listed()) else {
+        let Some(queue) = queues.get_mut(id) else { return };
+        queue.count_transient(&mut self.transient_bytes);
+        if !queue.is_listed() {
             return;
-        };
+        }
         let (mut now, bytes) = (queue.amounts(), queue.volatile().unpaged_bytes());
         if bytes > 0 && queue.keeps_transient() {
             now.transient_bytes = bytes;

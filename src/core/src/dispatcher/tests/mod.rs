@@ -43,6 +43,7 @@ mod policies;
 mod priority;
 mod publish;
 mod queued_keys;
+mod quotas;
 mod rabbitmq;
 mod rabbitmq_4_3;
 mod restart;

@@ -6,8 +6,8 @@ use isthmus_model::block::BlockTarget;
 use isthmus_model::federation::MeshScope;
 use isthmus_model::internal::Internal;
 use isthmus_model::{
-    CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply, SessionId,
-    SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value, stream,
+    CommandError, Lifetime, MAX_BYTES, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply,
+    SessionId, SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value, stream,
 };
 
 use super::Declarations;
@@ -22,6 +22,17 @@ const QUEUE_TYPE: &str = "x-queue-type";
 fn default_queue_type<'a>(ledger: &'a Ledger, vhost: &str) -> Option<&'a str> {
     let key = SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "");
     ledger.settings().get(&key)?.get(VHOST_QUEUE_TYPE)?.as_str()
+}
+
+fn check_vhost_limits(ledger: &Ledger, limits: &Table) -> Result<(), CommandError> {
+    let is_invalid = |name: &&str| limits.get(name).is_some_and(|value| value.as_i64().is_none());
+    if let Some(name) = ["max-queues", "max-connections", MAX_BYTES].into_iter().find(is_invalid) {
+        return Err(CommandError::Invalid(format!("'{name}' must be an integer")));
+    }
+    match limits.get(MAX_BYTES) {
+        Some(_) => ledger.formats().check_newest(&format!("the limit '{MAX_BYTES}'")),
+        None => Ok(()),
+    }
 }
 
 /// About how many bytes a setting has in the log.
@@ -50,6 +61,8 @@ impl Declarations<'_> {
             self.turn.proposals.add(Fact::Setting { key: key.clone(), value }, SETTING_BYTES);
             if is_policy || MeshScope::is_key(&key) || TopicMoves::is_key(&key) {
                 self.turn.proposals.after_next(Effect::ApplyPolicy { key });
+            } else if key.kind == SettingKind::VhostLimit {
+                self.turn.proposals.after_next(Effect::ApplyQuota { vhost: key.vhost });
             } else if key == rabbitmq_version::key() {
                 self.turn.proposals.after_next(Effect::FollowRabbitMqVersion);
             }
@@ -102,15 +115,7 @@ impl Declarations<'_> {
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),
-            SettingKind::VhostLimit => {
-                let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());
-                match ["max-queues", "max-connections"].into_iter().find(|name| !is_number(name)) {
-                    None => Ok(()),
-                    Some(name) => {
-                        Err(CommandError::Invalid(format!("'{name}' must be an integer")))
-                    }
-                }
-            }
+            SettingKind::VhostLimit => check_vhost_limits(ledger, value),
             SettingKind::VhostProperties => match value.get(VHOST_QUEUE_TYPE).map(Value::as_str) {
                 None | Some(Some("classic" | "quorum" | "stream")) => Ok(()),
                 Some(_) => {

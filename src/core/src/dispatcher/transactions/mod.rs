@@ -64,6 +64,11 @@ impl Transactions {
         local.flatten().chain(self.two_phase.batches())
     }
 
+    /// See [`TwoPhase::stored_bytes_in`].
+    pub(crate) fn prepared_bytes(&self, vhost: &Arc<str>) -> u64 {
+        self.two_phase.stored_bytes_in(vhost)
+    }
+
     /// See [`TwoPhase::forget_session`].
     pub(crate) fn forget_session(&mut self, session: SessionId) {
         self.two_phase.forget_session(session);

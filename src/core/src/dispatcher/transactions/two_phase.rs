@@ -86,6 +86,12 @@ impl TwoPhase {
         all
     }
 
+    /// The size of the stored branches of a virtual host.
+    pub(super) fn stored_bytes_in(&self, vhost: &Arc<str>) -> u64 {
+        let of_users = self.stored_bytes.range((Arc::clone(vhost), Arc::<str>::default())..);
+        of_users.take_while(|((own, _), _)| own == vhost).map(|(_, bytes)| bytes).sum()
+    }
+
     fn store(&mut self, key: &BranchKey, stored: Stored) {
         *self.stored_bytes.entry(owner(key)).or_default() += stored.branch.bytes();
         self.stored.insert(key.clone(), stored);

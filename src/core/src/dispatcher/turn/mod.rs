@@ -20,6 +20,7 @@ use isthmus_model::{
 use self::budget::Budget;
 use self::headroom::Headroom;
 use self::move_budget::MoveBudget;
+use super::quotas::Quotas;
 use crate::filtering::{Chance, Readers, Routed};
 use crate::{HandoverOptions, Ledger, MessageRun};
 
@@ -51,6 +52,7 @@ pub(crate) struct Turn {
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
     pub(crate) has_alarm: bool,
+    pub(crate) quotas: Quotas,
     pub(crate) memory_level: MemoryLevel,
     /// The number of the current epoch within the term.
     epoch: u64,
@@ -78,6 +80,7 @@ impl Turn {
             headroom: Headroom::default(),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
+            quotas: Quotas::default(),
             memory_level: MemoryLevel::Normal,
             epoch: 1,
             holds_moves: false,

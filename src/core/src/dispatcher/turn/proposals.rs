@@ -29,6 +29,8 @@ pub(crate) enum Effect {
     Resume { session: SessionId },
     /// A policy that has changed applies.
     ApplyPolicy { key: SettingKey },
+    /// The limits of a virtual host have changed.
+    ApplyQuota { vhost: Arc<str> },
     /// The global parameter `rabbitmq_version` has changed.
     FollowRabbitMqVersion,
     /// The settings of a virtual host that was deleted apply no longer.

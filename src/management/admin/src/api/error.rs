@@ -43,6 +43,12 @@ pub enum ApiError {
     /// The node is short of something, and publishers must wait.
     #[error("publishers are blocked because the node is low on {0}; try again later")]
     HeldBack(String),
+    /// The virtual host takes no more messages.
+    #[error("{}", isthmus_model::QUOTA_REACHED)]
+    QuotaReached,
+    /// A publish exceeds a rate limit; the client must wait this long.
+    #[error("the publish rate limit of the user or virtual host is reached; try again later")]
+    RateLimited(Duration),
     /// Too many logins are waiting.
     #[error("too many logins are waiting to be verified; try again in a moment")]
     Crowded,
@@ -112,7 +118,10 @@ impl IntoResponse for ApiError {
             ApiError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             ApiError::Query(QueryError::Conflict(_)) => (StatusCode::CONFLICT, "conflict"),
             ApiError::Query(QueryError::Void) => (StatusCode::GONE, "gone"),
-            ApiError::TooManyFailures(_) | ApiError::Query(QueryError::Busy(_)) => {
+            ApiError::QuotaReached => (StatusCode::INSUFFICIENT_STORAGE, "insufficient_storage"),
+            ApiError::TooManyFailures(_)
+            | ApiError::RateLimited(_)
+            | ApiError::Query(QueryError::Busy(_)) => {
                 (StatusCode::TOO_MANY_REQUESTS, "too_many_requests")
             }
             ApiError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
@@ -147,6 +156,7 @@ impl IntoResponse for ApiError {
         let retry_after = match self {
             ApiError::Crowded | ApiError::Broker(CommandError::Unavailable(_)) => Some(1),
             ApiError::TooManyFailures(wait) => Some(wait.as_secs() + 1),
+            ApiError::RateLimited(wait) => Some(wait.as_secs_f64().ceil() as u64),
             _ => None,
         };
         if let Some(seconds) = retry_after {

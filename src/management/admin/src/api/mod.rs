@@ -5,6 +5,7 @@
 //! run in a broker session of the caller, under the caller's permissions. This module has what all
 //! [resources](crate::resources) share.
 
+mod admission;
 pub(crate) mod aws;
 pub(crate) mod aws_streams;
 pub(crate) mod body;

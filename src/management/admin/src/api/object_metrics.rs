@@ -26,7 +26,7 @@ use super::{Api, ApiError, ApiState};
 use crate::metrics::{Format, Identity, Page, Type, write_identity, write_node};
 use crate::process::ProcessUsage;
 use crate::resources::{
-    bridges, federation, firehose, kinesis, queries, queues, sns, streams, vhosts,
+    bridges, federation, firehose, kinesis, queries, queues, sns, storage_quota, streams, vhosts,
 };
 
 /// Objects that are looked up in one turn of the core, or written at a time.
@@ -164,6 +164,9 @@ async fn page(
     if is_wanted("query_metrics") {
         let all = queries::of_vhosts(api, sees).await.unwrap_or_default();
         queries::metrics::write(&mut head, &all);
+    }
+    if is_wanted(storage_quota::GROUP) {
+        storage_quota::write_metrics(&mut head, api.broker()?, sees).await;
     }
     let (shown, rows) = rows(api, sees).await?;
     let mut own = Vec::new();

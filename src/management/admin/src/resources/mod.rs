@@ -28,6 +28,7 @@ pub(crate) mod queues;
 pub(crate) mod sessions;
 pub(crate) mod sns;
 mod sqs;
+pub(crate) mod storage_quota;
 pub(crate) mod streams;
 pub(crate) mod trash;
 pub(crate) mod users;

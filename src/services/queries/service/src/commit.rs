@@ -245,5 +245,9 @@ async fn wait_for_room(client: &Client) -> Result<(), Error> {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    Err(Error::Busy("publishers are blocked because the broker is low on memory or disk".into()))
+    let reason = match client.shortage() {
+        shortage if shortage.is_persistent() => shortage.reason(),
+        _ => "low on memory or disk",
+    };
+    Err(Error::Busy(format!("publishers are blocked because the broker is {reason}")))
 }

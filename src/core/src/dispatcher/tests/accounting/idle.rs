@@ -14,6 +14,7 @@ impl World {
     pub(super) fn check_idle(&self) {
         self.check_queue_counters();
         self.check_broker_counters();
+        self.rig.check_storage_usage();
         for consumer in self.waiting_consumers() {
             let session = self.rig.dispatcher.sessions.get(consumer.session).unwrap();
             let room = session.unread.room(&self.rig.options(), self.rig.clock.monotonic);

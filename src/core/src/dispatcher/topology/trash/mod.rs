@@ -167,6 +167,10 @@ impl Catalog {
         self.trash_records.remove(&session)
     }
 
+    pub(crate) fn trash_ids(&self) -> impl Iterator<Item = QueueId> {
+        self.trash.iter().copied()
+    }
+
     pub(crate) fn is_filling_trash(&self) -> bool {
         !self.filling.is_empty()
     }

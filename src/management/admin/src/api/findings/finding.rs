@@ -52,6 +52,7 @@ kinds! {
     TaskFailed "task_failed" Warning,
     RepairSpace "repair_space" Warning,
     QueueMemory "queue_memory" Warning,
+    StorageQuota "storage_quota" Warning,
     DiskSlow "disk_slow" Warning,
     NodeDamaged "node_damaged" Urgent,
     NodeBehind "node_behind" Warning,

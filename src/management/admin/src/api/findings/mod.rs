@@ -264,6 +264,7 @@ impl Api {
         found.extend(queues::parked::findings(self).await?);
         found.extend(jobs::findings::check(self, &view.topology, now_ms()));
         found.extend(queues::memory_findings::check(self.broker()?).await);
+        found.extend(crate::resources::storage_quota::findings(self.broker()?).await);
         found.extend(state.queues.check(self, view, roles, now).await?);
         losses::findings::add(&mut found, &lost, &self.broker()?.vhost_names(), now_ms());
 

@@ -32,7 +32,6 @@ use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, request};
 use crate::pace;
 use crate::resources::audit_log::Action;
-use crate::resources::messages::publish;
 use crate::resources::streams::missing;
 
 pub(super) const ROUTES: &[Route] = table! {
@@ -98,8 +97,10 @@ async fn put(
     body: Body<Unchecked<PutFirehoseRecord>>,
 ) -> Result<Json<FirehoseRecordId>, ApiError> {
     let stream = open(&target).await?;
-    publish::must_have_room(&target.0)?;
-    Ok(Json(stream.put(decode(body)?).await?))
+    let (api, caller, _, Path((vhost, _))) = &target;
+    let record = decode(body)?;
+    caller.admit_publish(api, vhost, record.encoding.decoded_len(&record.data)).await?;
+    Ok(Json(stream.put(record).await?))
 }
 
 async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {

@@ -55,7 +55,7 @@ pub(super) async fn post(
     let exchange = exchanges::name_in_path(&exchange);
     let encodings = api.broker()?.encodings();
     let payload = payload(&body)?;
-    must_have_room(&api)?;
+    caller.admit_publish(&api, &vhost, payload.len()).await?;
     let head = match body.properties.get("timestamp").and_then(unsigned) {
         Some(raw) if properties.timestamp_ms.is_none() => {
             head_with_timestamp(encodings, &properties, raw)?

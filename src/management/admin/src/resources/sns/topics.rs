@@ -90,7 +90,10 @@ pub(super) async fn publish(
     target: Target,
     body: Body<Unchecked<PublishToTopic>>,
 ) -> Result<Json<AcceptedMessage>, ApiError> {
-    Ok(Json(open(&target).await?.publish(decode(body)?).await?))
+    let (topic, message, (api, caller, path)) = (open(&target).await?, decode(body)?, &target);
+    let variants: usize = message.protocol_messages.values().map(String::len).sum();
+    caller.admit_publish(api, &path.vhost, message.message.len() + variants).await?;
+    Ok(Json(topic.publish(message).await?))
 }
 
 pub(super) async fn test(

@@ -17,7 +17,6 @@ use crate::api::aws::Target;
 use crate::api::body::{Body, Unread, decode, decode_json};
 use crate::api::routes::{Route, table};
 use crate::api::{Api, ApiError};
-use crate::resources::messages::publish;
 
 pub(super) const ROUTES: &[Route] = table! {
     put    "/api/queues/{vhost}/{name}/settings" management update "Change the SQS attributes and tags of a queue";
@@ -63,8 +62,10 @@ async fn send(
     body: Unread<SendSqsMessage>,
 ) -> Result<Json<AcceptedMessage>, ApiError> {
     let queue = open(&target).await?;
-    publish::must_have_room(&target.0)?;
-    Ok(Json(queue.send(decode(body.read().await)?).await?))
+    let (api, caller, _, Path((vhost, _))) = &target;
+    let message = decode(body.read().await)?;
+    caller.admit_publish(api, vhost, message.body.len()).await?;
+    Ok(Json(queue.send(message).await?))
 }
 
 async fn receive(
