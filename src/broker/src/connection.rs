@@ -58,16 +58,16 @@ use crate::refusals::{RefusalKind, RefusalLog};
 use crate::registry::{Registered, Registry};
 use crate::stream::Stream;
 
-/// Bytes read at a time from a client that has not logged in.
-const STRANGER_READ_BYTES: u32 = 4 * 1024;
+/// KiB read at a time from a client that has not logged in.
+const STRANGER_READ_KIB: u16 = 4;
 
-/// Bytes read at a time, once a connection has shown that it fills smaller reads: four messages of
+/// KiB read at a time, once a connection has shown that it fills smaller reads: four messages of
 /// 64 KiB with their frames, so that what each read costs beside the copying is shared.
-const READ_BYTES_MAX: u32 = 264 * 1024;
+const READ_KIB_MAX: u16 = 264;
 
-/// The same for large frames that have all arrived, while no other connection waits to read. They
+/// The same in bytes for large frames that have all arrived, while no other connection waits to read. They
 /// take little time to decode, so a read is still short.
-const LARGE_READ_BYTES_MAX: usize = 4 * READ_BYTES_MAX as usize;
+const LARGE_READ_BYTES_MAX: usize = 4 * 1024 * READ_KIB_MAX as usize;
 
 /// Buffers up to this size are not worth asking the system how much has arrived.
 const FITTED_BYTES_MIN: usize = 32 * 1024;
@@ -166,8 +166,8 @@ pub(crate) struct Connection {
     /// its messages are requeued. Its last bytes may still be on their way to the client.
     left: bool,
     input: Bytes,
-    /// At most [`READ_BYTES_MAX`]; a `u32` for the space.
-    read_bytes: u32,
+    /// At most [`READ_KIB_MAX`]; a `u16` for the space.
+    read_kib: u16,
     demand: Demand,
     eof: bool,
     /// The socket ended before the session did.
@@ -225,7 +225,7 @@ impl Connection {
             entry: Token::SILENT,
             left: false,
             input: Bytes::new(),
-            read_bytes: STRANGER_READ_BYTES,
+            read_kib: STRANGER_READ_KIB,
             demand: Demand::Quiet,
             eof: false,
             was_cut_off: false,
@@ -458,7 +458,7 @@ impl Connection {
     /// How many bytes to read next. A large buffer is fitted to what has arrived: messages that fill
     /// less than half of one are copied out of it.
     fn read_room(&self) -> usize {
-        let mut room = self.read_bytes as usize;
+        let mut room = usize::from(self.read_kib) * 1024;
         // With much in the input, a large message is arriving in pieces and needs all the room.
         if room > FITTED_BYTES_MIN
             && self.input.len() < FITTED_BYTES_MIN / 4
@@ -513,7 +513,7 @@ impl Connection {
                     self.eof = true;
                     self.end_input();
                 } else if read >= room && self.entered {
-                    self.read_bytes = (self.read_bytes * 2).min(READ_BYTES_MAX);
+                    self.read_kib = (self.read_kib * 2).min(READ_KIB_MAX);
                 }
             }
         }
