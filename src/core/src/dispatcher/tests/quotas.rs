@@ -4,7 +4,7 @@ use isthmus_model::{MAX_BYTES, SettingKind, Value};
 
 use super::rig::*;
 use crate::vhost_bytes::MESSAGE_OVERHEAD_BYTES;
-use crate::{Part, RunMap, StorageUsage};
+use crate::{Dispatcher, FORMAT_6, Ledger, Part, RunMap, StorageUsage};
 
 /// What a message of [`body`] counts: it has a head of two bytes.
 const EACH: u64 = 1000;
@@ -131,4 +131,18 @@ fn accepted_messages_move_on_and_recurring_jobs_pause() {
     rig.advance_ms(1000);
     rig.run();
     assert_eq!(rig.drain("q"), ["tick"]);
+}
+
+#[test]
+fn a_quota_is_refused_while_a_member_would_ignore_it() {
+    let (mut rig, mut ledger) = (Rig::new(), Ledger::new());
+    let facts = ledger.term_facts(1, rig.options().salt(1), FORMAT_6);
+    ledger.apply(&ledger.first_entry(facts, rig.clock.log));
+    rig.dispatcher = Dispatcher::new(rig.options(), &ledger, rig.clock);
+    rig.ledger = ledger;
+    rig.dispatcher.declare_vhost(VHOST);
+    rig.open("anna");
+    rig.set_quota(0);
+    assert!(rig.last_answer("anna").contains("precondition"));
+    assert_eq!(rig.usage(), (0, 0, false));
 }
