@@ -63,7 +63,7 @@ async fn send(
 ) -> Result<Json<AcceptedMessage>, ApiError> {
     let queue = open(&target).await?;
     let (api, caller, _, Path((vhost, _))) = &target;
-    let message = decode(body.read().await)?;
+    let message: SendSqsMessage = decode(body.read().await)?;
     caller.admit_publish(api, vhost, message.body.len()).await?;
     Ok(Json(queue.send(message).await?))
 }
