@@ -13,7 +13,7 @@ use super::destination::{batch_of, explain, first_run};
 use super::{ensure_queue, redriven};
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::{Place, Queue};
+use crate::definition::{Input, Place, Queue};
 use crate::end::Failure;
 use crate::message::{Message, Receipt};
 use crate::meter::Part;
@@ -87,7 +87,11 @@ async fn publish(cx: &Context, queue: &Queue, left: &mut Vec<&Message>) -> Resul
     while !left.is_empty() {
         let (encoding, count) = first_run(cx, left.iter().copied());
         let alike = &left[..count];
-        let exceptions = client.publish(batch_of(cx, encoding, alike)).await?;
+        let batch = batch_of(cx, encoding, alike);
+        let exceptions = match &cx.definition.input {
+            Input::Local(from, _) if from.vhost == place.vhost => client.republish(batch).await?,
+            _ => client.publish(batch).await?,
+        };
         let refused: Vec<_> = exceptions.iter().map(|each| alike[each.record as usize]).collect();
         left.splice(..count, refused);
         if let Some(first) = exceptions.first() {
