@@ -279,9 +279,11 @@ def test_definitions_carry_policies(broker: Broker, sqs: Any, user: Signer, name
         assert first["Attributes"] == second["Attributes"]
         assert refused(copy.purge_queue, QueueUrl=fifo)[0] == "AccessDenied"
         assert api(other, "POST", "definitions", own)[0] == 204
-        for text, code in ((policy(), "exists"), ("[]", "invalid")):
-            own["queues"][0]["attributes"]["Policy"] = text
-            assert api(other, "POST", "definitions", own)[1]["left_out"][0]["code"] == code
+        own["queues"][0]["attributes"]["Policy"] = "[]"
+        assert api(other, "POST", "definitions", own)[1]["left_out"][0]["code"] == "invalid"
+        del own["queues"][0]["attributes"]["Policy"]
+        assert api(other, "POST", "definitions", own)[0] == 204
+        copy.purge_queue(QueueUrl=fifo)
         api(other, "DELETE", f"users/{name}")
         assert api(other, "GET", "iam/users")[1] == []
 

@@ -128,7 +128,12 @@ pub(super) fn align(section: &str, old: &mut Object, new: &mut Object, settings:
         object.values_mut().filter(|it| **it == json!([])).for_each(|it| *it = Value::Null);
     }
     // Exports omit these if they are empty.
-    let is_optional = |field: &str| section == "queues" && matches!(field, "attributes" | "tags");
+    let is_optional = |field: &str| {
+        matches!(
+            (section, field),
+            ("queues", "attributes" | "tags") | ("users", "team" | "team_limits")
+        )
+    };
     let is_complete = crate::aws::SECTIONS.contains(&section) || section.starts_with("iam_");
     if !is_complete {
         old.retain(|field, _| new.contains_key(field));
@@ -158,6 +163,9 @@ pub(super) fn align_user(user: &mut Object) {
         if user.get("password").is_some_and(|it| it == "") {
             user.insert("password_hash".to_owned(), "".into());
         }
+    }
+    if let Some(team) = user.get_mut("team").filter(|team| **team == "") {
+        *team = Value::Null;
     }
     if let Some(tags) = user.get_mut("tags")
         && let Some(text) = tags.as_str()
