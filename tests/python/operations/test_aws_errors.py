@@ -41,7 +41,7 @@ def test_errors_of_queues(isthmus: Broker, name: str) -> None:
 
 
 def test_errors_of_topics(isthmus: Broker, name: str) -> None:
-    topic = f"topics/%2F/{name}"
+    topic = f"topics/%2F/{name.replace('.', '-')}"
     assert ask(isthmus, "PUT", topic, {}).status == 201
     subscribe = f"{topic}/subscriptions"
     assert_explained(isthmus, [
