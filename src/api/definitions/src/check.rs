@@ -43,6 +43,8 @@ pub(crate) struct Existing {
     pub(crate) hashing: Hashing,
     /// Names that new users cannot have, with the reasons.
     pub(crate) reserved_users: HashMap<String, String>,
+    /// Why no user can have a team yet.
+    pub(crate) team_refusal: Option<CommandError>,
     /// Whether bridges and upstreams without an owner are started.
     pub(crate) starts_links: bool,
     /// For new virtual hosts.
@@ -334,6 +336,9 @@ impl Checker {
         body.tags = body.tags.or_else(|| Some(before.as_ref()?.tags.clone()));
         let user = user::definition(&self.existing.hashing, before.as_deref(), name, body);
         let mut user = user.map_err(|error| invalid(error.to_string()))?;
+        if let (Some(_), Some(error)) = (&user.team, &self.existing.team_refusal) {
+            return Err(refused("users", entry, error));
+        }
         if let Some(before) = before.filter(|_| omits_password || unusable.is_some()) {
             (user.password_hash, user.stamp) = (before.password_hash.clone(), before.stamp);
         }

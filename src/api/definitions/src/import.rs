@@ -146,6 +146,7 @@ impl Definitions {
             parameters,
             hashing,
             reserved_users,
+            team_refusal: self.broker.check_newest_format("a team's user").err(),
             starts_links: self.starts_links,
             default_queue_type: self.default_queue_type.clone(),
         })

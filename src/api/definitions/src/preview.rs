@@ -26,6 +26,7 @@ pub fn preview(
 ) -> Result<Vec<LeftOut>, Error> {
     let existing = Existing {
         reserved_users: Default::default(),
+        team_refusal: None,
         starts_links: false,
         default_queue_type: None,
         parameters: Default::default(),

@@ -191,9 +191,15 @@ pub(super) async fn list_vhosts(
 async fn usage(api: &Api, vhosts: &[Arc<str>]) -> Result<BTreeMap<Arc<str>, VhostUsage>, ApiError> {
     let (broker, topology) = (api.broker()?.clone(), api.view().await?.topology);
     let mut all = BTreeMap::from_iter(vhosts.iter().map(|vhost| {
-        let queues = topology.queue_count(vhost).unwrap_or_default() as u64;
+        let queues = topology.limited_queue_count(vhost).unwrap_or_default() as u64;
         (Arc::clone(vhost), VhostUsage { queues, ..VhostUsage::default() })
     }));
+    for storage in broker.storage_usage().await {
+        if let Some(usage) = all.get_mut(&storage.vhost) {
+            (usage.bytes, usage.trash_bytes) = (storage.bytes, storage.trash_bytes);
+            usage.publishers_refused = storage.is_blocked;
+        }
+    }
     spawn_blocking(move || {
         for connection in pace::each(broker.each_connection()) {
             if let Some(usage) = connection.vhost.and_then(|vhost| all.get_mut(&vhost)) {
