@@ -59,7 +59,10 @@ def check_transfer(cluster):
     assert ask(standby, "POST", lead, user="viewer:secret").status == 403
     assert "the nodes are" in ask(standby, "POST", "nodes/77/lead").json["reason"]
     # Programs need the ports of the node that they connect to.
-    assert {"protocol": "amqp", "port": standby.amqp_port, "tls": False} in ask(standby, "GET", "listeners").json
+    login = ask(standby, "POST", "login", {"username": "guest", "password": "guest"}, user=None)
+    ports = ask(standby, "GET", "listeners", user=None, cookie=login.headers["set-cookie"].split(";")[0]).json
+    assert {"protocol": "amqp", "port": standby.amqp_port, "tls": False} in ports
+    assert ask(standby, "GET", "listeners", user=None).status == 401
     assert ask(standby, "POST", lead).status == 204
     assert cluster.leader() is standby
     eventually(lambda: ask(standby, "GET", "activity").status == 200)
@@ -96,6 +99,8 @@ def check_lost_majority(cluster, survivor):
     refusal = ask(survivor, "GET", "queues").json["reason"]
     for text in refusal, status(survivor).stderr, survivor.cli("status")[1], on_node(survivor, "health")[1]:
         assert "cannot reach a majority" in text and "`isthmus cluster recover`" in text, text
+    nodes = ask(survivor, "GET", "nodes")
+    assert nodes.status == 503 or "leader" not in [node["cluster_role"] for node in nodes.json]
     # Anybody can read it.
     assert not re.search(r"\d|os error", refusal), refusal
     leader = cluster.heal()

@@ -10,6 +10,9 @@ import pytest
 from cluster import STABLE_LEADER, Cluster
 from test_console_areas import NODE_TESTS
 
+# Without a token, a session ends with its leader.
+SETTINGS = STABLE_LEADER | {"cluster.token": "the token of the console's cluster"}
+
 
 @pytest.mark.browser
 @pytest.mark.timeout(240)
@@ -23,7 +26,7 @@ def test_the_console_follows_its_cluster(tmp_path):
             self.send_response(204)
             self.end_headers()
 
-    with Cluster(tmp_path, STABLE_LEADER) as cluster, HTTPServer(("127.0.0.1", 0), Control) as control:
+    with Cluster(tmp_path, SETTINGS) as cluster, HTTPServer(("127.0.0.1", 0), Control) as control:
         cluster.transfer(1)
         threading.Thread(target=control.serve_forever, daemon=True).start()
         environment = {

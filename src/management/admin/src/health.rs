@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use isthmus_api::connections::ListenerPort;
 use isthmus_api::health::{HealthReport, NodeRole};
 use parking_lot::Mutex;
 
@@ -156,6 +157,20 @@ impl Status {
     /// The listeners that are open.
     pub(crate) fn listeners(&self) -> &[Listener] {
         self.setup.get().map_or(&[], |setup| &setup.listeners)
+    }
+
+    /// The ports for clients, without the addresses and metrics listeners that only monitors see.
+    #[must_use]
+    pub fn client_ports(&self) -> Vec<ListenerPort> {
+        let show = |listener: &Listener| ListenerPort {
+            protocol: listener.protocol.clone(),
+            port: listener.address.port(),
+            tls: listener.is_tls(),
+        };
+        let of_clients = self.listeners().iter().filter(|it| !it.protocol.ends_with("/prometheus"));
+        let mut ports = Vec::from_iter(of_clients.map(show));
+        ports.dedup_by(|a, b| a.protocol == b.protocol && a.port == b.port);
+        ports
     }
 
     /// The listener that clients of a protocol reach, by the protocol's name and version.

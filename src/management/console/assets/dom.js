@@ -101,6 +101,9 @@ export function patchItems(list, items) {
   items.forEach((children, i) => patch(list.children[i] ?? list.appendChild(el('li')), ...children))
 }
 
+/** The broker writes commands in backquotes. @param {string} text */
+export const withCommands = (text) => text.split('`').map((part, at) => at % 2 ? el('code', {}, part) : part)
+
 let fields = 0
 
 /**

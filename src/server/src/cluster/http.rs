@@ -38,9 +38,9 @@ pub(crate) fn passing(router: Router, operations: Arc<Operations>) -> Router {
     router.layer(middleware::from_fn_with_state(operations, pass))
 }
 
-/// Whether only the leader can answer. Each node answers for its own health, metrics, alarms, ports
-/// and view of the cluster, and makes its own backup and support bundle. Changes of the cluster are
-/// the leader's.
+/// Whether only the leader can answer. Each node answers for its own health, metrics, alarms and
+/// view of the cluster, and makes its own backup and support bundle. Changes of the cluster are the
+/// leader's.
 fn is_for_leader(path: &str) -> bool {
     match path {
         "/api/cluster/leader"
@@ -49,7 +49,6 @@ fn is_for_leader(path: &str) -> bool {
         | "/api/cluster/drain"
         | "/api/cluster/resume" => true,
         "/api/backup"
-        | "/api/listeners"
         | "/api/support-bundle"
         | "/api/health/checks/local-alarms"
         | "/api/health/checks/ready-to-serve-clients"
@@ -93,7 +92,12 @@ async fn pass(
     if let Some(reason) = clients.refusal() {
         return not_leader(reason);
     }
+    let is_for_ports = request.uri().path() == "/api/listeners";
     let response = answer(status, leader, request, next).await;
+    // The leader has only checked the login: without a shared secret, no other node reads its cookies.
+    if is_for_ports && response.status().is_success() {
+        return Json(status.client_ports()).into_response();
+    }
     // Handlers know only that nobody leads, and would advise trying again.
     let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
     is_unavailable.then(|| status.no_majority()).flatten().map_or(response, |it| not_leader(&it))
@@ -176,7 +180,6 @@ mod tests {
             "/api/cluster/join",
             "/api/cluster/promote",
             "/api/backup",
-            "/api/listeners",
             "/api/health/checks/local-alarms",
             "/api/health/checks/port-listener/5672",
         ] {

@@ -45,7 +45,7 @@ test('the page never contradicts itself during a failover', async () => {
 
 test('a lost majority is explained, also before a login, until it is back', async () => {
   const { page } = s
-  // A former leader would still accept logins.
+  // The survivor is to be a standby.
   await s.api('POST', 'nodes/1/lead')
   await control('kill/1')
   await control('kill/2')
@@ -63,5 +63,18 @@ test('a lost majority is explained, also before a login, until it is back', asyn
   await control('start_nodes/1')
   await visitor.getByLabel('Password').waitFor()
   await running(2).waitFor()
+  expectOutage()
+})
+
+test('a leader that has lost its majority still lets operators in', async () => {
+  const { page } = s
+  await s.api('POST', 'nodes/3/lead')
+  await leader(3).waitFor()
+  await control('kill/1')
+  await page.getByText('Start the nodes that are down').waitFor()
+  await page.reload()
+  await page.getByRole('button', { name: 'Continue to this node’s diagnostics' }).click()
+  await page.getByRole('tab', { name: 'Diagnostics' }).waitFor()
+  await page.getByText('Start the nodes that are down').waitFor()
   expectOutage()
 })

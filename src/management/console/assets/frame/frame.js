@@ -1,7 +1,7 @@
 // What surrounds every page: navigation, search, the user, and the page's heading.
 
 import { get, logOut } from '../api.js'
-import { el, fill, link, setText } from '../dom.js'
+import { el, fill, link, setText, withCommands } from '../dom.js'
 import { time } from '../format.js'
 import { PAGES } from '../routes.js'
 import { badge } from '../ui/badge.js'
@@ -9,7 +9,6 @@ import { notice } from '../ui/card.js'
 import { icon, logo } from '../ui/icons.js'
 import { announce, announcements } from '../ui/toast.js'
 import { userName } from '../user.js'
-import { withCommands } from './outage.js'
 import { searchBox } from './search.js'
 import { listenToKeys, showShortcuts } from './shortcuts.js'
 import { themeButton } from './theme.js'

@@ -1,16 +1,13 @@
 // Explains why the broker cannot be used. It comes before the login, so it shows only what anybody may ask for.
 
 import { health, whyUnavailable } from '../api.js'
-import { el, fill, patch } from '../dom.js'
+import { el, fill, patch, withCommands } from '../dom.js'
 import { sentence } from '../format.js'
 import { actions, button } from '../ui/button.js'
 import { notice } from '../ui/card.js'
 import { logo } from '../ui/icons.js'
 
 const RETRY_MS = 2_000
-
-/** The broker writes commands in backquotes. @param {string} text */
-export const withCommands = (text) => text.split('`').map((part, at) => at % 2 ? el('code', {}, part) : part)
 
 /** @param {string[]} advice */
 export const adviceList = (advice) => el('ol', { class: 'advice' }, ...advice.map((step) => el('li', {}, ...withCommands(step))))

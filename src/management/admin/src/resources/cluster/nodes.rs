@@ -288,11 +288,16 @@ async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
         None => HashMap::new(),
     };
     stats.insert(status.id.0, api.node_stats().await);
+    // Consensus calls a node the leader until it hears of a later term.
+    let leader = status.leader.filter(|_| api.status.no_majority().is_none());
+    // During an election this node may answer, although only a leader gets heartbeats.
+    let has_heartbeats = status.leader == Some(status.id);
+    let health = membership.member().health();
     let mut nodes = BTreeMap::new();
     for peer in &status.peers {
         let member = Member::of(&status, peer, None);
         let replication = NodeReplication {
-            cluster_role: match (status.leader, peer.is_established_voter) {
+            cluster_role: match (leader, peer.is_established_voter) {
                 (Some(leader), _) if leader == peer.peer.id => NodeClusterRole::Leader,
                 (_, true) => NodeClusterRole::Standby,
                 (_, false) if peer.is_replica => NodeClusterRole::Replica,
@@ -305,7 +310,7 @@ async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
             lag_bytes: peer.is_replica.then(|| peer.lag.map(|lag| lag.bytes)),
         };
         let node = NodeDetails {
-            running: member.is_running,
+            running: member.is_running || !has_heartbeats && health.is_reachable(peer.peer.id),
             replication: Some(replication),
             ..details(member.name.clone(), stats.remove(&peer.peer.id.0).unwrap_or_else(no_stats))
         };

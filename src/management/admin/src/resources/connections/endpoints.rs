@@ -6,20 +6,9 @@ use isthmus_api::connections::{AwsAccount, ListenerPort};
 
 use crate::api::caller::Caller;
 use crate::api::{ApiError, ApiState};
-use crate::health::Listener;
 
-/// Without the addresses and the metrics listeners, which need the tag `monitoring`.
 pub(super) async fn listeners(State(api): ApiState) -> Json<Vec<ListenerPort>> {
-    let show = |listener: &Listener| ListenerPort {
-        protocol: listener.protocol.clone(),
-        port: listener.address.port(),
-        tls: listener.is_tls(),
-    };
-    let of_clients =
-        api.status.listeners().iter().filter(|it| !it.protocol.ends_with("/prometheus"));
-    let mut ports = Vec::from_iter(of_clients.map(show));
-    ports.dedup_by(|a, b| a.protocol == b.protocol && a.port == b.port);
-    Json(ports)
+    Json(api.status.client_ports())
 }
 
 pub(super) async fn aws_account(

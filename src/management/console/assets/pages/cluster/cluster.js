@@ -1,10 +1,10 @@
 // The cluster: its nodes, listeners, backups and alerts. The page also works without a leader.
 
 import { get, path } from '../../api.js'
-import { el, field, patch, select, setText } from '../../dom.js'
+import { el, field, patch, select, setText, withCommands } from '../../dom.js'
 import { count, counted, sentence } from '../../format.js'
 import { setClusterName } from '../../frame/frame.js'
-import { adviceList, withCommands } from '../../frame/outage.js'
+import { adviceList } from '../../frame/outage.js'
 import { refreshNow } from '../../poll.js'
 import { badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
@@ -27,7 +27,7 @@ const ABOUT = { kind: 'node' }
 export function cluster() {
   const [state, notices, name] = [badges(), slot(), el('span')]
   const numbers = stats(['Nodes running', 'Failures tolerated', 'Version'])
-  /** @type {Awaited<ReturnType<typeof getNodes>>} */
+  /** @type {{ nodes: Node[], isComplete: boolean }} */
   let known = { nodes: [], isComplete: true }
   const views = tabs([
     { name: 'nodes', label: 'Nodes', open: () => nodeCards(() => known) },
@@ -40,9 +40,10 @@ export function cluster() {
   transfer.hidden = true
 
   async function refresh() {
-    known = await getNodes()
-    const { nodes, own: { reason, advice = [] } = {} } = known
-    const isServing = !reason
+    const { nodes, isComplete, own: { reason, no_majority: hasNoMajority, advice = [] } } = await getNodes()
+    known = { nodes, isComplete }
+    // A former leader still lists the nodes.
+    const isServing = !hasNoMajority && (isComplete || !reason)
     // Without a leader, these requests would wait for an election.
     const findings = isServing ? await getFindings(ABOUT).catch(() => null) : null
     if (isServing) setText(name, (await /** @type {Promise<Api.ClusterName>} */ (get('cluster-name'))
@@ -52,9 +53,9 @@ export function cluster() {
     notices.update(!isServing && notice('danger', el('b', {}, 'This node is not serving clients'),
       el('p', {}, ...withCommands(sentence(reason))), advice.length > 0 && adviceList(advice)),
     ...findingNotices(ofNodes ?? [], ABOUT))
-    numbers.node.hidden = !known.isComplete
+    numbers.node.hidden = !isComplete
     numbers.update(summary(nodes))
-    transfer.hidden = !known.isComplete || !nodes.some((node) => node.cluster_role === 'standby')
+    transfer.hidden = !isServing || !isComplete || !nodes.some((node) => node.cluster_role === 'standby')
     await views.refresh()
   }
   return {
@@ -108,7 +109,7 @@ function transferLeadership(nodes) {
     standbys.find((node) => !node.problems?.length)?.name)
   ask({
     title: 'Transfer leadership', action: 'Transfer leadership', busy: 'Transferring…', done: 'Leadership transferred.',
-    content: [field('New leader', heir, leader && `${leader.name} is the leader now.`),
+    content: [field('New leader', heir, leader && `The current leader is ${leader.name}.`),
       notice('warning', 'All clients are disconnected, and must reconnect. Unacknowledged messages are redelivered, and ',
         'publishers must repeat what was not confirmed. Exclusive queues end with their connections; other queues keep their messages.')],
     requests: () => [{ method: 'POST', path: path`nodes/${heir.value}/lead` }],

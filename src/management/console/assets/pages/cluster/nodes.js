@@ -19,13 +19,14 @@ const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining', replic
 
 /**
  * All nodes. Without a leader, or without the monitoring tag, only the node that serves this page.
- * @returns {Promise<{ nodes: Node[], isComplete: boolean, own?: import('../../api.js').Health }>}
+ * `own` is what that node says of itself.
+ * @returns {Promise<{ nodes: Node[], isComplete: boolean, own: import('../../api.js').Health }>}
  */
 export async function getNodes() {
-  const nodes = may('monitoring') ? await /** @type {Promise<Node[]>} */ (get('nodes')).catch(() => null) : null
-  if (nodes) return { nodes, isComplete: true }
-  const [own, found] = await Promise.all([health(), metrics().catch(() => new Map())])
-  return { nodes: [thisNode(own, found)], isComplete: false, own }
+  const [own, nodes] = await Promise.all([health(),
+    may('monitoring') && /** @type {Promise<Node[]>} */ (get('nodes')).catch(() => null)])
+  if (nodes) return { nodes, isComplete: true, own }
+  return { nodes: [thisNode(own, await metrics().catch(() => new Map()))], isComplete: false, own }
 }
 
 /** @param {import('../../api.js').Health} own @param {Map<string, number>} found its metrics @returns {Node} */
@@ -89,14 +90,14 @@ export function nodeHealth() {
   node.hidden = true
 
   async function refresh() {
-    const { nodes } = await getNodes()
+    const { nodes, own } = await getNodes()
     patchItems(list, nodes.map((one) => {
       const details = [one.version && `Version ${one.version}`, uptime(one) && `up ${uptime(one)}`]
       return [icon('server'), el('a', { href: link('cluster') }, one.name), badges(state(one), role(one)),
         el('small', {}, details.filter(Boolean).join(' · ')), el('div', { class: 'node-meters' }, ...meters(one))]
     }))
     node.hidden = false
-    return nodes
+    return { nodes, own }
   }
   return { node, refresh }
 }

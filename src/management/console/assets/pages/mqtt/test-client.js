@@ -1,7 +1,7 @@
 // Subscribes and publishes from the browser, as an MQTT client.
 
 import { get } from '../../api.js'
-import { el, field, fill, setText } from '../../dom.js'
+import { el, field, fill, setText, withCommands } from '../../dom.js'
 import { time } from '../../format.js'
 import { badge, badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
@@ -46,7 +46,7 @@ function form(action, shape, work, ...fields) {
     if (isBusy) return
     isBusy = true
     setText(error, '')
-    await work().catch((failure) => setText(error, failure.message))
+    await work().catch((failure) => fill(error, ...withCommands(failure.message)))
     isBusy = false
   }
   return el('form', { class: 'test-form', onsubmit }, ...fields, error,

@@ -1,7 +1,7 @@
 // The start page: health, traffic by protocol, nodes and totals.
 
 import { query, setQuery } from '../../address.js'
-import { get, health } from '../../api.js'
+import { get } from '../../api.js'
 import { el, link, patch } from '../../dom.js'
 import { count, rate } from '../../format.js'
 import { History } from '../../history.js'
@@ -44,7 +44,7 @@ export function overview() {
 
   async function refreshHealth() {
     // The node answers this also without a leader, when everything else fails.
-    const [own, all] = await Promise.all([health(), nodes.refresh()])
+    const { own, nodes: all } = await nodes.refresh()
     if (own.reason) patch(badge, status('Not serving clients', 'danger'))
     else {
       const found = agreeingWith(await getFindings(), all)
