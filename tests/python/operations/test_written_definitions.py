@@ -5,24 +5,30 @@ from copy import deepcopy
 
 import pytest
 
-from aws.sns.objects import Queue, sns_and_sqs
+from aws.sns.objects import Queue, new_name, sns_and_sqs
 from broker import Broker
 from test_cli import Cli
 from test_management import ask
 from test_mqtt import api
 
 HUSH = "hush-hush"
-SETTINGS = {"aws.sns.targets": "127.0.0.1", "aws.sns.capture": True, "aws.firehose.targets": "127.0.0.1",
+SETTINGS = {"aws.sns.targets": "127.0.0.1", "aws.sns.capture": "true", "aws.firehose.targets": "127.0.0.1",
             "aws.firehose.s3_endpoint": "http://127.0.0.1:9", "aws.firehose.buckets": "errors"}
 BUCKET = {"BucketARN": "arn:aws:s3:::errors", "RoleARN": "arn:aws:iam::000000000000:role/firehose"}
 ALLOW = {"Statement": [{"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}]}
-TRUST = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "*"}}]}
+TRUST = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole",
+                        "Principal": {"AWS": "000000000000"}}]}
 
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
     with Broker(tmp_path_factory.mktemp("written"), SETTINGS) as broker:
         yield broker
+
+
+@pytest.fixture
+def name():
+    return new_name()
 
 
 def written(vhost, secret):

@@ -202,6 +202,7 @@ pub(super) fn check_can_be_fifo(name: &str, arguments: &Table) -> Result<(), Err
 /// A redrive policy or redrive allow policy, in which a queue's name becomes its ARN.
 pub(super) fn with_arns(account: &str, policy: String) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_str(&policy) else { return policy };
+    let given = fields.clone();
     let expand = |queue: &mut Value| {
         if let Some(name) = queue.as_str().filter(|name| !name.starts_with("arn:")) {
             *queue = arn(REGION, account, name).into();
@@ -210,7 +211,8 @@ pub(super) fn with_arns(account: &str, policy: String) -> String {
     fields.get_mut("deadLetterTargetArn").into_iter().for_each(expand);
     let sources = fields.get_mut("sourceQueueArns").and_then(Value::as_array_mut);
     sources.into_iter().flatten().for_each(expand);
-    Value::Object(fields).to_string()
+    // SQS returns a policy as it was written.
+    if fields == given { policy } else { Value::Object(fields).to_string() }
 }
 
 /// SQS has only text, where JSON invites numbers, booleans and objects.

@@ -134,7 +134,8 @@ pub(super) fn align(section: &str, old: &mut Object, new: &mut Object, settings:
             ("queues", "attributes" | "tags") | ("users", "team" | "team_limits")
         )
     };
-    let is_complete = crate::aws::SECTIONS.contains(&section) || section.starts_with("iam_");
+    let is_complete = crate::aws::SECTIONS.contains(&section)
+        || matches!(section, "iam_users" | "iam_roles" | "permissions");
     if !is_complete {
         old.retain(|field, _| new.contains_key(field));
         new.retain(|field, _| old.contains_key(field) || is_optional(field));
