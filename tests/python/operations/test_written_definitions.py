@@ -7,7 +7,6 @@ import pytest
 
 from aws.sns.objects import Queue, new_name, sns_and_sqs
 from broker import Broker
-from test_cli import Cli
 from test_management import ask
 from test_mqtt import api
 
@@ -28,7 +27,7 @@ def broker(tmp_path_factory):
 
 @pytest.fixture
 def name():
-    return new_name()
+    return new_name(is_fifo=False)
 
 
 def written(vhost, secret):
@@ -49,7 +48,7 @@ def written(vhost, secret):
         "users": [{"name": vhost, "tags": "monitoring, management"} | only_with_secret(password=secret)],
         "iam_users": [{"name": vhost, "policies": {"p": json.dumps(ALLOW)}}],
         "iam_roles": [own | {"trust_policy": TRUST}],
-        "permissions": [{"vhost": vhost, "user": vhost, "configure": "", "write": ".*", "read": ".*",
+        "permissions": [{"vhost": vhost, "user": vhost, "configure": "", "write": "^a$", "read": ".*",
                          "publish": ["a/#"], "topic_exchange": "amq.topic"}],
         "topic_permissions": [{"vhost": vhost, "user": vhost, "exchange": "a", "write": "", "read": ""}],
         "parameters": [
@@ -147,7 +146,7 @@ def test_a_kept_secret_does_not_follow_a_new_address(broker, name):
     assert len(reasons) == 2 and all("secret" in reason for reason in reasons), reasons
 
 
-def test_an_import_changes_and_resets_sqs_attributes(broker, name, tmp_path):
+def test_an_import_changes_and_resets_sqs_attributes(broker, name):
     def document(**fields):
         return {"queues": [{"vhost": "/", "name": name} | fields]}
 
@@ -165,9 +164,8 @@ def test_an_import_changes_and_resets_sqs_attributes(broker, name, tmp_path):
     before, missing = shown(), deepcopy(first)
     missing["queues"][0]["attributes"]["RedrivePolicy"]["deadLetterTargetArn"] = "missing"
     for wrong, word in [(missing, "no queue 'missing'"), (document(attributes={"Polcy": ""}), "Polcy")]:
-        (tmp_path / "wrong.json").write_text(json.dumps(wrong))
-        for option in "--dry-run", "":
-            assert word in Cli(broker, tmp_path)(f"definitions import wrong.json --strict {option}", code=1)
+        [previewed] = api(broker, "POST", "definitions-preview", wrong)[1]["left_out"]
+        assert word in previewed["reason"] and load(broker, wrong) == [previewed["reason"]]
     assert load(broker, document()) == []
     assert shown() | {"LastModifiedTimestamp": ""} == before | {"LastModifiedTimestamp": ""}
     assert load(broker, document(attributes={})) == []
