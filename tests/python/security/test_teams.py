@@ -209,8 +209,9 @@ def test_its_limit_applies_and_its_changes_are_audited(broker):
     entries = [entry for entry in do(broker, "guest", "GET", "activity") if entry["user"] == "team"]
     changes = [change for entry in entries for change in entry["changes"] if change["name"] == "shop~limited"]
     assert {change["kind"] for change in changes} == {"user", "permission"}
-    assert {"field": "team", "old": None, "new": "shop"} in [it for change in changes for it in change["values"]]
-    assert "max-connections" in str(changes)
+    values = [it for change in changes for it in change["values"]]
+    assert {"field": "team", "new": "shop"} in values
+    assert {"field": "team_limits.max-connections", "new": 1} in values
 
 
 def test_no_other_backend_logs_in_the_name_of_its_user(broker):

@@ -43,7 +43,9 @@ fn fields(definition: &Definition) -> Object {
 fn is_shown(definition: &Definition, field: &str) -> bool {
     let Definition::Setting { key, .. } = definition else { return true };
     match key.kind {
-        SettingKind::User => ["tags", "team", "team_limits"].contains(&field),
+        SettingKind::User => {
+            matches!(field.split('.').next(), Some("tags" | "team" | "team_limits"))
+        }
         SettingKind::Permission
         | SettingKind::TopicPermission
         | SettingKind::UserLimit
