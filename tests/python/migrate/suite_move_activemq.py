@@ -229,7 +229,9 @@ def test_durable_subscriptions_move_with_their_backlog(jms, old, new, restarts):
     new.migrate("finish", "client://billing:1", "--force")
     last = jms.send(old.url, "topic://prices.eu", "last", 3)
     assert check(last, jms.receive(old.url, *subscriptions["all"])) == 0
+    # Without Jolokia, somebody may be waiting on the reply topic that these messages name.
     new.migrate("move", "--from", old.url, "--owner", "guest",
+                "--option=migration-check-replies=false",
                 "--subscription", "audit", "other", "prices.eu", "")
     assert check(eu + later + last, jms.receive(new.url, *subscriptions["other"])) == 0
 

@@ -17,6 +17,7 @@ new = test_cutover_activemq.new
 rabbitmq = test_move_refusals_peers.rabbitmq
 
 UNCHECKED = ("--option", "migration-check-replies=false")
+NEW_IDS = ("--option", "migration-rollback-ids=new")
 TEMPORARY = ("/temp-queue/answers", "/temp-topic/answers")
 
 
@@ -130,7 +131,7 @@ def test_later_requests_from_activemq_are_kept(activemq, new):
         call(gone, "/queue/stock", "/temp-queue/gone")
     wait(lambda: not activemq.read("TemporaryQueues"))
     cli.migrate("move", "stock", *source_of(activemq), "--detach")
-    cli.migrate("prepare", "named", "topic://prepared", "--from", activemq.url, "--detach")
+    cli.migrate("prepare", "named", "topic://prepared", "--from", activemq.url, *NEW_IDS)
     assert new.bodies("stock", 1) == [b"/temp-queue/gone"]
     with Stomp(activemq.stomp_port) as caller:
         working = ["/queue/named", "/topic/prepared"]
@@ -153,7 +154,7 @@ def test_later_requests_from_activemq_are_kept(activemq, new):
 
 def test_requests_do_not_go_to_activemq_without_a_way_back(activemq, new):
     cli = Commands(new.ports)
-    source = ["--from", activemq.url, "--detach", "--option", "migration-rollback-ids=new"]
+    source = ["--from", activemq.url, "--detach", *NEW_IDS]
     cli.migrate("move", "rates", "brought", "topic://followed", *source)
     with Stomp(new.ports["any"]) as caller:
         working = ["/queue/brought", "/topic/followed"]

@@ -13,7 +13,7 @@ use crate::amqp091::connection::Connection;
 use crate::context::Context;
 use crate::definition::Uri;
 use crate::end::Failure;
-use crate::migration::survey::{self, Product};
+use crate::migration::survey::{self, Product, Surveyed};
 use crate::migration::topics;
 use crate::openwire::control::Control;
 use crate::remote::Trust;
@@ -33,6 +33,8 @@ pub(super) struct Answers {
     /// ActiveMQ's temporary destinations.
     temporary: HashSet<Destination>,
     lacks_advisories: bool,
+    /// Whether a topic of ActiveMQ has a subscriber.
+    topics: HashMap<String, bool>,
     expires_at: Option<Instant>,
 }
 
@@ -44,6 +46,8 @@ pub(super) struct Lookup<'a> {
     connection: Option<Box<Connection>>,
     /// Whether `answers.temporary` is newer than the batch.
     has_listed: bool,
+    /// A survey that is newer than the batch.
+    surveyed: Option<Surveyed>,
 }
 
 impl<'a> Lookup<'a> {
@@ -52,7 +56,7 @@ impl<'a> Lookup<'a> {
         if answers.expires_at.is_none_or(|at| at <= now) {
             *answers = Answers { expires_at: Some(now + FRESH_FOR), ..Answers::default() };
         }
-        Lookup { cx, uris, answers, connection: None, has_listed: false }
+        Lookup { cx, uris, answers, connection: None, has_listed: false, surveyed: None }
     }
 
     /// Whether RabbitMQ has the queue `name`.
@@ -101,15 +105,27 @@ impl<'a> Lookup<'a> {
     }
 
     /// Whether an application subscribes to ActiveMQ's `topic`. Only Jolokia tells.
-    pub(super) async fn has_subscriber(&self, topic: &str) -> Result<Option<bool>, Failure> {
+    pub(super) async fn has_subscriber(&mut self, topic: &str) -> Result<Option<bool>, Failure> {
         let cx = self.cx;
         let management = cx.definition.migration.as_ref().and_then(|it| it.management.as_ref());
         let Some(uri) = management.filter(|_| cx.trust != Trust::Policymaker) else {
             return Ok(None);
         };
-        let surveyed = survey::recent(&cx.shared, &cx.vhost, uri, Product::ActiveMq).await;
+        let (shared, vhost, of) = (&cx.shared, &cx.vhost, Product::ActiveMq);
+        let surveyed = match (self.answers.topics.get(topic).copied(), self.surveyed.clone()) {
+            (Some(true), _) => return Ok(Some(true)),
+            (_, Some(surveyed)) => surveyed,
+            (Some(false), None) => survey::recent(shared, vhost, uri, of).await,
+            // A new caller has subscribed just before its request.
+            (None, None) => {
+                let fresh = survey::fresh(shared, vhost, uri, of).await;
+                Arc::clone(self.surveyed.insert(fresh))
+            }
+        };
         let survey = surveyed.as_ref().as_ref().map_err(Failure::temporary)?;
-        Ok(Some(survey.topics.iter().any(|it| topics::overlap(&binding_key(it), topic))))
+        let has_one = survey.topics.iter().any(|it| topics::overlap(&binding_key(it), topic));
+        self.answers.topics.insert(topic.to_owned(), has_one);
+        Ok(Some(has_one))
     }
 
     pub(super) async fn close(self) {
