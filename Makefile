@@ -203,7 +203,7 @@ fuzz: ; tools/build/fuzz $(or $(FUZZ_SECONDS),60)
 
 # Benchmarks. load_sql.py downloads Flink, and then isolates it from the network.
 BENCH_RABBITMQ := $(addprefix bench-,production peers cluster streams neighbours migration)
-BENCH_ALONE := $(addprefix bench-,protocols memory backlog search encryption startup leader standbys sessions handover fleet lambda keys bridges)
+BENCH_ALONE := $(addprefix bench-,protocols memory backlog search encryption startup leader standbys sessions handover fleet lambda keys bridges prune)
 bench: ; $(MAKE) --keep-going $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql
 $(BENCH_RABBITMQ) $(BENCH_ALONE): bench-%: build $(PYTHON_LIBS)
 	$(if $(filter $*,fleet),$(APT) mosquitto)

@@ -10,6 +10,9 @@ pub(crate) const CORRECT: &str = "fix it in the definitions and import them agai
 /// What to do about a bridge or upstream that was exported without its secrets.
 pub(crate) const ADD_SECRETS: &str = "write it into the definitions, or export them with `isthmus definitions export --with-secrets`";
 
+/// What to do about a deletion that was not made.
+pub(crate) const REPEAT: &str = "preview the import again, and repeat it";
+
 /// An object that the broker refused.
 pub fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
     let reason = error.to_string();

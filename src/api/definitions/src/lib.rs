@@ -9,13 +9,13 @@
 //! | check it against a broker | [`Definitions::plan`] |
 //! | see what it would change | [`Definitions::preview_import`], [`Definitions::policy_effects`] |
 //! | import it | [`Definitions::apply`], or [`Definitions::import`] for both steps |
+//! | import it for a team, or with pruning | [`Definitions::prepare_import`], [`Definitions::apply`], [`Definitions::delete`] |
 //! | export | [`Definitions::export`], [`Definitions::export_vhost`] |
 //! | undo a deletion | [`Definitions::restore`] |
 //! | create or delete a user | [`Definitions::release_user_name`], [`Definitions::revoke_grants`] |
 //!
-//! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. Its
-//! callers must admit only administrators. It checks only the permissions for policies that redirect
-//! messages ([`Plan::on_behalf_of`]).
+//! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. Only
+//! [`Definitions::prepare_import`] checks all permissions, so other imports are for administrators.
 //!
 //! ```
 //! use isthmus_definitions::{Definitions, Document, Error};
@@ -51,11 +51,14 @@ pub mod objects;
 mod ownership;
 mod plan;
 mod policy_refusal;
+mod prepare;
 mod preview;
+mod prune;
 mod queue_attributes;
 mod redirections;
 mod restore;
 mod sources;
+mod team;
 mod unknown_fields;
 mod unsupported;
 
@@ -67,10 +70,12 @@ pub use error::Error;
 pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
 pub use isthmus_upgrade::{Action, Notice};
 pub use left_out::refused;
-pub use links::{FILE_USER, Links};
+pub use links::{FILE_USER, LinkUses, Links};
 pub use ownership::{acts_as, owned_by};
 pub use plan::Plan;
+pub use prepare::{ImportOptions, Prepared};
 pub use preview::preview;
+pub use prune::{Deletion, Target};
 pub use queue_attributes::retention_effect;
 pub use sources::{Sources, Variables};
 pub use unsupported::paused_kind;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Client, Entering, Limits, Unrestricted, User};
-use isthmus_model::{CommandError, SettingKey, Value, json};
+use isthmus_model::{CommandError, Destination, SettingKey, Value, json};
 
 use crate::left_out::CORRECT;
 use crate::objects::parameter::VALUE;
@@ -15,16 +15,34 @@ use crate::{Definitions, Error, LeftOut, LeftOutCode};
 /// The author of a file's import, and the owner of its bridges and upstreams.
 pub const FILE_USER: &str = "(definitions-file)";
 
-/// The services that run bridges and federation links.
+/// The services that run bridges, federation links and queries.
 pub trait Links: Send + Sync {
-    /// Defines the bridge, upstream or upstream set at `key`, and makes `user` its owner.
+    /// Defines the bridge, upstream, upstream set or query at `key`, and makes `user` its owner.
     fn define<'a>(
         &'a self,
-        user: &'a dyn User,
+        user: &'a Arc<dyn User>,
         operator: &'a Client,
         key: &'a SettingKey,
         value: Value,
     ) -> BoxFuture<'a, Result<(), CommandError>>;
+
+    /// Checks that `user` may replace or delete what is at `key`, if anything is.
+    ///
+    /// # Errors
+    /// If its owner is more privileged.
+    fn check_change(&self, user: &dyn User, key: &SettingKey) -> Result<(), CommandError>;
+
+    /// What the bridges and queries use in this broker.
+    fn uses(&self) -> BoxFuture<'_, Result<LinkUses, CommandError>>;
+}
+
+/// The queues and exchanges of bridges and queries, each after its user's key and its virtual host.
+#[derive(Debug, Default)]
+pub struct LinkUses {
+    /// What they read and write.
+    pub ends: Vec<(SettingKey, Arc<str>, Destination)>,
+    /// The queues that are deleted with their bridges.
+    pub buffers: Vec<(SettingKey, Arc<str>, Arc<str>)>,
 }
 
 /// A file can create administrators, so it is trusted as one. It is not an internal user, so no
@@ -62,7 +80,7 @@ impl Definitions {
             let services = self.links.as_ref().ok_or(Error::Unavailable)?;
             let (_guard, operator) = (self.settings_lock.lock().await, self.operator().await?);
             let value = json::value(entry[VALUE].clone());
-            let error = match services.define(&*user, &operator, &key, value).await {
+            let error = match services.define(&user, &operator, &key, value).await {
                 Ok(()) => continue,
                 Err(CommandError::NotLeader) => return Err(Error::Unavailable),
                 Err(error) => error,

@@ -167,7 +167,7 @@ impl Definitions {
     }
 }
 
-fn is_administrator(user: &dyn User) -> bool {
+pub(crate) fn is_administrator(user: &dyn User) -> bool {
     user.tags().iter().any(|tag| tag == "administrator")
 }
 

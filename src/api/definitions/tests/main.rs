@@ -118,12 +118,24 @@ async fn a_reviewed_query_is_neither_reported_as_paused_nor_as_different() {
     let (mut resumed, mut other) = (old.clone(), old.clone());
     resumed["semantics"] = "flink".into();
     other["sql"] = sql.replace("AVG", "SUM").into();
-    assert_eq!(target.preview_import(export(&old), None).await.unwrap().conversions.len(), 1);
+    assert_eq!(
+        target.preview_import(export(&old), &Default::default()).await.unwrap().0.conversions.len(),
+        1
+    );
 
     assert_eq!(target.import(export(&resumed), None).await.unwrap(), []);
-    let again = target.preview_import(export(&old), None).await.unwrap();
+    let again = target.preview_import(export(&old), &Default::default()).await.unwrap().0;
     assert_eq!((again.conversions.len(), again.differences.len()), (0, 0));
-    assert_eq!(target.preview_import(export(&other), None).await.unwrap().conversions.len(), 1);
+    assert_eq!(
+        target
+            .preview_import(export(&other), &Default::default())
+            .await
+            .unwrap()
+            .0
+            .conversions
+            .len(),
+        1
+    );
 }
 
 #[test]

@@ -44,6 +44,7 @@ pub mod nodes;
 pub mod overview;
 pub mod policies;
 pub mod previews;
+pub mod pruning;
 pub mod queries;
 pub mod queues;
 pub mod rehearsals;

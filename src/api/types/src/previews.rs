@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::common::{ErrorResponse, Object};
 use crate::definitions::LeftOut;
+use crate::pruning::{KeptObject, Pruning};
 
 /// The queues that effects list.
 const LISTED_MAX: usize = 100;
@@ -189,9 +190,15 @@ impl ValueChange {
 }
 
 /// What an import would do, and how the broker differs from the document.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ImportPreview {
     pub differences: Vec<Difference>,
+    /// The objects that only the broker has, and that are no differences because they are never pruned.
+    #[serde(default)]
+    pub kept: Vec<KeptObject>,
+    /// Only with `prune=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pruning: Option<Pruning>,
     /// What the import would skip. The broker can refuse more, for example at a limit.
     pub left_out: Vec<LeftOut>,
     /// Fields that the import would ignore.
@@ -245,7 +252,8 @@ pub struct Difference {
 }
 
 /// An import creates what is `missing`, and updates what is `changed`. It leaves alone an object with
-/// a `conflict`, which cannot be changed, and an `extra` one, which only the broker has.
+/// a `conflict`, which cannot be changed. Only `prune=true` deletes an `extra` one, which only the
+/// broker has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {

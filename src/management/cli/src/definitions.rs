@@ -1,16 +1,21 @@
 //! `isthmus definitions`.
 
+mod pruning;
+
+use std::collections::HashSet;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use isthmus_api::common::Object;
 use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut, LeftOutCode};
 use isthmus_api::field;
 use isthmus_api::policies::Parameter;
 use isthmus_api::previews::{
-    ConversionAction, Difference, DifferenceKind, ImportConversion, ImportPreview,
+    ConversionAction, Difference, DifferenceKind, ImportConversion, ImportPreview, ValueChange,
 };
+use isthmus_api::pruning::ImportParameters;
 use isthmus_definitions::{Document, paused_kind};
 use serde::de::IgnoredAny;
 
@@ -19,8 +24,10 @@ use super::objects::list_path;
 use super::previews::{Review, Summary};
 use super::table::{cell, printable};
 use super::{Broker, ManageError, Target, complain, say};
-use crate::api_client::Reply;
+use crate::api_client::{ApiError, Reply};
+use crate::conditions::with_query;
 use crate::confirm::counted;
+use crate::definition_files::DefinitionFiles;
 
 /// Users that a warning names.
 const NAMED_MAX: usize = 10;
@@ -42,25 +49,58 @@ enum DefinitionsCommand {
     Export {
         /// The file
         file: Option<PathBuf>,
-        /// Include the passwords and keys of bridges and upstreams, which another broker needs
-        #[arg(long)]
-        with_secrets: bool,
-    },
-    /// Import a file that Isthmus or RabbitMQ has exported
-    Import {
-        /// The file; "-" for standard input
-        file: PathBuf,
-        /// Refuse a file with unknown fields. If an object is left out, import the rest and exit with 1
-        #[arg(long)]
-        strict: bool,
         #[command(flatten)]
-        review: Review,
+        contents: Contents,
     },
-    /// Show how the broker differs from a file; exits with 1 if it does
-    Diff {
-        /// The file; "-" for standard input
-        file: PathBuf,
-    },
+    /// Import a file that Isthmus or RabbitMQ has exported, or a directory of files
+    Import(ImportArgs),
+    /// Show how the broker differs from a file or directory; exits with 1 if it does
+    Diff(DiffArgs),
+}
+
+#[derive(Debug, Default, Args)]
+pub(super) struct Contents {
+    /// Include the passwords and keys of bridges and upstreams, which another broker needs
+    #[arg(long)]
+    with_secrets: bool,
+    /// Leave out password hashes and the secrets of webhooks, which an import then keeps
+    #[arg(long, conflicts_with = "with_secrets")]
+    without_secrets: bool,
+    /// Include the queues and bindings of MQTT sessions, and of STOMP and JMS subscriptions
+    #[arg(long)]
+    with_sessions: bool,
+}
+
+#[derive(Debug, Args)]
+struct ImportArgs {
+    #[command(flatten)]
+    files: DefinitionFiles,
+    /// Refuse a file with unknown fields. If an object is left out, import the rest and exit with 1
+    #[arg(long)]
+    strict: bool,
+    /// Also delete what the files omit, in the sections and virtual hosts that they name
+    #[arg(long)]
+    prune: bool,
+    /// Prune all virtual hosts, and delete those that the section "vhosts" omits
+    #[arg(long, requires = "prune")]
+    all_vhosts: bool,
+    /// Delete only if the objects are those of the dry run that printed this ID
+    #[arg(long, value_name = "ID", requires = "prune", value_parser = pruning::preview_id)]
+    preview_id: Option<String>,
+    #[command(flatten)]
+    review: Review,
+}
+
+#[derive(Debug, Args)]
+struct DiffArgs {
+    #[command(flatten)]
+    files: DefinitionFiles,
+    /// Show what an import with --prune would do, which also resets omitted fields
+    #[arg(long)]
+    prune: bool,
+    /// Also compare the virtual hosts that the files do not name
+    #[arg(long)]
+    all_vhosts: bool,
 }
 
 fn unchecked_passwords(preview: &ImportPreview) -> Option<String> {
@@ -73,70 +113,103 @@ fn unchecked_passwords(preview: &ImportPreview) -> Option<String> {
 
 pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref();
-    match &args.command {
-        DefinitionsCommand::Export { file, with_secrets } => {
-            export(broker, vhost, file.as_deref(), *with_secrets)?
+    let done = match &args.command {
+        DefinitionsCommand::Export { file, contents } => {
+            export(broker, vhost, file.as_deref(), contents)
         }
-        DefinitionsCommand::Diff { file } => {
-            let content = read(file).map_err(|error| failed(file, &error))?;
-            parse(file, &content)?;
-            let preview = preview(broker, vhost, content)?;
-            let is_section =
-                |it: &&LeftOut| it.object.is_empty() && it.code == LeftOutCode::Invalid;
-            if let Some(section) = preview.left_out.iter().find(is_section) {
-                let what = printable(&format!("{}: {}", section.described(), section.reason));
-                return Err(ManageError::File { path: file.display().to_string(), what });
-            }
-            let lines =
-                Vec::from_iter(preview.differences.iter().map(|it| printable(&describe(it))));
-            let text =
-                if lines.is_empty() { "no differences".to_owned() } else { lines.join("\n") };
-            broker.show(&preview, &text);
-            preview.conversions.iter().for_each(|one| complain(&converted(one)));
-            preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
-            if let Some(note) = unchecked_passwords(&preview) {
-                complain(&note);
-            }
-            if !lines.is_empty() {
-                return Err(ManageError::Drift(file.display().to_string()));
-            }
-        }
-        DefinitionsCommand::Import { file, strict, review } => {
-            let content = read(file).map_err(|error| failed(file, &error))?;
-            let refuse = |what: &str| {
-                let what = format!("{what}, and --strict is set");
-                Err(ManageError::File { path: file.display().to_string(), what })
-            };
-            let document = parse(file, &content)?;
-            let unknown = document.unknown_fields();
-            unknown.iter().for_each(|one| complain(&ignored(one)));
-            if *strict && !unknown.is_empty() {
-                return refuse("nothing was imported, because the file has unknown fields");
-            }
-            let preview = preview(broker, vhost, content.clone());
-            let is_incomplete = preview.as_ref().is_ok_and(|it| is_incomplete(it));
-            let Some(seen) = review.decide(broker, preview, summarize)? else {
-                return match *strict && is_incomplete {
-                    true => refuse("not all definitions would be imported"),
-                    false => Ok(()),
-                };
-            };
-            let path = list_path("/api/definitions", vhost);
-            let left_out = review
-                .send(broker, &path, seen, |path| import_at(broker, path, content.clone()))?;
-            if !broker.json {
-                say(&match left_out {
-                    0 => "all definitions are imported".to_owned(),
-                    1 => "the other definitions are imported; 1 was left out".to_owned(),
-                    count => format!("the other definitions are imported; {count} were left out"),
-                });
-            }
-            if *strict && left_out > 0 {
-                return refuse("not all definitions were imported");
-            }
+        DefinitionsCommand::Diff(args) => diff(broker, vhost, args),
+        DefinitionsCommand::Import(args) if args.prune => pruning::import(broker, vhost, args),
+        DefinitionsCommand::Import(args) => import_files(broker, vhost, args),
+    };
+    if vhost.is_none()
+        && let Err(ManageError::Api(ApiError::Refused { reason, .. })) = &done
+        && reason.contains("Not an administrator")
+    {
+        complain(
+            &"note: a policymaker can use these commands for its own virtual host, with --vhost",
+        );
+    }
+    done
+}
+
+fn mistake(files: &DefinitionFiles, what: String) -> ManageError {
+    ManageError::File { path: files.path().display().to_string(), what }
+}
+
+fn diff(broker: &Broker, vhost: Option<&str>, args: &DiffArgs) -> Result<(), ManageError> {
+    let DiffArgs { ref files, prune, all_vhosts } = *args;
+    let content = files.read()?;
+    parse(files.path(), &content)?;
+    let parameters = ImportParameters { prune, all_vhosts, ..ImportParameters::default() };
+    let preview = preview(broker, vhost, &parameters, content)?;
+    let is_section = |it: &&LeftOut| it.object.is_empty() && it.code == LeftOutCode::Invalid;
+    if let Some(section) = preview.left_out.iter().find(is_section) {
+        let what = format!("{}: {}", section.described(), section.reason);
+        return Err(mistake(files, printable(&what)));
+    }
+    let pruned = prune.then(|| pruning::of(&preview)).transpose()?;
+    let is_listed = |it: &&Difference| !prune || it.kind != DifferenceKind::Extra;
+    let mut lines = Vec::from_iter(preview.differences.iter().filter(is_listed).map(describe));
+    lines.extend(pruned.iter().flat_map(|it| pruning::deletions(it, false)));
+    if lines.is_empty() {
+        lines.push("no differences".to_owned());
+    }
+    lines.extend(pruning::kept(&preview));
+    broker.show(&preview, &Vec::from_iter(lines.iter().map(|it| printable(it))).join("\n"));
+    preview.conversions.iter().for_each(|one| complain(&converted(one)));
+    preview.unknown_fields.iter().for_each(|one| complain(&ignored(one)));
+    unchecked_passwords(&preview).iter().for_each(|note| complain(note));
+    if let Some(pruned) = pruned {
+        pruning::check_obstacles(files, pruned)?;
+    }
+    match preview.differences.is_empty() {
+        true => Ok(()),
+        false => Err(ManageError::Drift(files.path().display().to_string())),
+    }
+}
+
+fn import_files(
+    broker: &Broker,
+    vhost: Option<&str>,
+    args: &ImportArgs,
+) -> Result<(), ManageError> {
+    let ImportArgs { files, strict, review, .. } = args;
+    let content = files.read()?;
+    let refuse = |what: &str| Err(mistake(files, format!("{what}, and --strict is set")));
+    let unknown = parse(files.path(), &content)?.unknown_fields();
+    unknown.iter().for_each(|one| complain(&ignored(one)));
+    if *strict && !unknown.is_empty() {
+        return refuse("nothing was imported, because the file has unknown fields");
+    }
+    let preview = preview(broker, vhost, &ImportParameters::default(), content.clone());
+    let is_incomplete = preview.as_ref().is_ok_and(|it| is_incomplete(it));
+    let differences = preview.iter().flat_map(|it| &it.differences);
+    let extra = differences.filter(|it| it.kind == DifferenceKind::Extra).count() as u64;
+    let decided = review.decide(broker, preview, summarize)?;
+    let mut left_out = 0;
+    if let Some(seen) = decided {
+        let path = list_path("/api/definitions", vhost);
+        left_out =
+            review.send(broker, &path, seen, |path| import_at(broker, path, content.clone()))?;
+        if !broker.json {
+            say(&match left_out {
+                0 => "all definitions are imported".to_owned(),
+                1 => "the other definitions are imported; 1 was left out".to_owned(),
+                count => format!("the other definitions are imported; {count} were left out"),
+            });
         }
     }
-    Ok(())
+    if extra > 0 {
+        let extra = counted(extra, "object");
+        complain(&format!(
+            "note: the broker has {extra} that the files omit; --prune deletes such objects"
+        ));
+    }
+    match decided {
+        None if *strict && is_incomplete => refuse("not all definitions would be imported"),
+        Some(_) if *strict && left_out > 0 => refuse("not all definitions were imported"),
+        _ => Ok(()),
+    }
 }
 
 fn parse(file: &Path, content: &[u8]) -> Result<Document, ManageError> {
@@ -149,9 +222,10 @@ fn parse(file: &Path, content: &[u8]) -> Result<Document, ManageError> {
 fn preview(
     broker: &Broker,
     vhost: Option<&str>,
+    parameters: &ImportParameters,
     content: Vec<u8>,
 ) -> Result<Reply<ImportPreview>, ManageError> {
-    let path = list_path("/api/definitions-preview", vhost);
+    let path = with_query(&list_path("/api/definitions-preview", vhost), parameters.parameters());
     Ok(Reply::decode(&path, broker.api.send("import", "POST", &path, Some(content))?)?)
 }
 
@@ -180,10 +254,30 @@ fn describe(Difference { kind, section, object, values }: &Difference) -> String
         DifferenceKind::Conflict => "differs, and cannot be changed",
         DifferenceKind::Extra => "only in the broker",
     };
-    let names =
-        Vec::from_iter(object.iter().map(|(name, value)| format!("{name} '{}'", cell(value))));
     let values = String::from_iter(values.iter().map(|value| format!("; {}", value.describe())));
-    format!("{kind}: {section} {}{values}", names.join(", "))
+    format!("{kind}: {}{values}", named(section, object))
+}
+
+fn named(section: &str, object: &Object) -> String {
+    let names = object.iter().map(|(name, value)| format!("{name} '{}'", cell(value)));
+    format!("{section} {}", Vec::from_iter(names).join(", "))
+}
+
+/// The first few users, for a warning.
+fn some_of(users: &[String]) -> String {
+    let more = if users.len() > NAMED_MAX { ", ..." } else { "" };
+    let names = users[..users.len().min(NAMED_MAX)].join(", ");
+    format!("{}: {names}{more}", counted(users.len() as u64, "user"))
+}
+
+/// The users who get another password. An old file would revive one that was changed since.
+fn replaced_passwords(preview: &ImportPreview) -> Vec<String> {
+    let is_password = |it: &ValueChange| matches!(&*it.field, "password" | "password_hash");
+    let users = preview.differences.iter().filter(|it| it.section == "users");
+    let names = users.filter(|it| it.values.iter().any(is_password));
+    let names = names.filter_map(|it| Some(it.object.get("name")?.as_str()?.to_owned()));
+    let removed: HashSet<_> = preview.removed_passwords.iter().collect();
+    names.filter(|name| !removed.contains(name)).collect()
 }
 
 fn summarize(preview: &ImportPreview) -> Summary {
@@ -196,14 +290,17 @@ fn summarize(preview: &ImportPreview) -> Summary {
     summary.details.splice(..0, imported.map(describe).chain(left_out));
     summary.lines.extend(preview.conversions.iter().map(converted));
     summary.lines.extend(unchecked_passwords(preview));
-    let removed = &preview.removed_passwords;
-    if !removed.is_empty() {
-        let users = counted(removed.len() as u64, "user");
-        let names = removed[..removed.len().min(NAMED_MAX)].join(", ");
-        let more = if removed.len() > NAMED_MAX { ", ..." } else { "" };
+    let (replaced, removed) = (replaced_passwords(preview), &preview.removed_passwords);
+    if !replaced.is_empty() {
         summary
             .lines
-            .push(format!("warning: the file has an empty password for {users}: {names}{more}"));
+            .push(format!("warning: the import replaces the password of {}", some_of(&replaced)));
+    }
+    if !removed.is_empty() {
+        let users = counted(removed.len() as u64, "user");
+        summary
+            .lines
+            .push(format!("warning: the file has an empty password for {}", some_of(removed)));
         summary.harms.push(format!("remove the password of {users}"));
     }
     if preview.removes_last_administrator {
@@ -221,10 +318,14 @@ pub(super) fn export(
     broker: &Broker,
     vhost: Option<&str>,
     file: Option<&Path>,
-    with_secrets: bool,
+    contents: &Contents,
 ) -> Result<(), ManageError> {
-    let path =
-        list_path("/api/definitions", vhost) + if with_secrets { "?secrets=true" } else { "" };
+    let parameters = [
+        contents.with_secrets.then_some("secrets=true"),
+        contents.without_secrets.then_some("secrets=false"),
+        contents.with_sessions.then_some("sessions=true"),
+    ];
+    let path = with_query(&list_path("/api/definitions", vhost), parameters.into_iter().flatten());
     let text = format!("{:#}\n", broker.get::<IgnoredAny>(&path)?.json);
     match file {
         // It contains password hashes.
@@ -262,7 +363,7 @@ pub(super) fn report_conversions(broker: &Broker, content: &[u8]) {
     // A preview compares all definitions, so it is requested only for a file that needs it. The
     // import reports errors.
     if Document::parse(content).is_ok_and(|document| !document.conversions().is_empty())
-        && let Ok(preview) = preview(broker, None, content.to_vec())
+        && let Ok(preview) = preview(broker, None, &ImportParameters::default(), content.to_vec())
     {
         preview.conversions.iter().for_each(|one| complain(&converted(one)));
     }

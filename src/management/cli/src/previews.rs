@@ -127,6 +127,15 @@ impl Review {
         Ok(Some(loss))
     }
 
+    pub(crate) fn is_permanent(&self) -> bool {
+        !self.permanent.path("").is_empty()
+    }
+
+    /// Whether the user is asked, or has agreed to everything.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.confirm.is_given()
+    }
+
     /// Makes the change at `path`, with no greater loss than the one that was confirmed.
     pub(crate) fn send<T>(
         &self,

@@ -2,7 +2,6 @@
 
 mod forms;
 mod passwords;
-mod preview;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

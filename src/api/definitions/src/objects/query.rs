@@ -3,12 +3,14 @@
 use std::ops::RangeInclusive;
 
 use isthmus_api::queries::QuerySemantics;
-use isthmus_model::{Table, Value as Field};
+use isthmus_broker::User;
+use isthmus_model::{CommandError, Table, Value as Field};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::parameter;
 use crate::Error;
+use crate::redirections::is_administrator;
 
 /// The component of the parameters that define queries.
 pub const COMPONENT: &str = "query";
@@ -61,6 +63,21 @@ impl Query {
             .map_err(|error| Error::Invalid(format!("invalid query: {error}")))?;
         query.check(name).map_err(Error::Invalid)?;
         Ok(query)
+    }
+
+    /// Checks that `user` may change or delete it.
+    ///
+    /// # Errors
+    /// If it has another owner, and the user is no administrator.
+    pub fn check_user(&self, name: &str, user: &dyn User) -> Result<(), CommandError> {
+        let Some(owner) = &self.owner else { return Ok(()) };
+        let is_own = user.is_internal() && !self.owner_is_external && **user.name() == **owner;
+        if is_own || is_administrator(user) {
+            return Ok(());
+        }
+        Err(CommandError::Refused(format!(
+            "only its owner '{owner}' and administrators may change query '{name}'"
+        )))
     }
 
     /// Checks the limits of its name and fields.

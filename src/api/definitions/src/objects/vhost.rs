@@ -48,7 +48,7 @@ pub(crate) fn default_queue_type<'s>(settings: &'s Settings, vhost: &str) -> Opt
 }
 
 /// The description of a virtual host that has none of its own.
-fn default_description(vhost: &str) -> &'static str {
+pub(crate) fn default_description(vhost: &str) -> &'static str {
     if vhost == "/" { "Default virtual host" } else { "" }
 }
 

@@ -13,15 +13,17 @@ mod fields;
 mod grants;
 mod owners;
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::users::OwnedObject;
 use isthmus_auth::iam::DELETED_SUFFIX;
 use isthmus_broker::branches::Branches;
 use isthmus_broker::clients::Clients;
 use isthmus_broker::secrets::WRITER;
-use isthmus_broker::{Settings, Topology};
+use isthmus_broker::{Leader, Settings, Topology};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, SettingKey, SettingKind, Table, users};
 
@@ -63,15 +65,7 @@ impl Definitions {
 
     /// Names of existing users are ignored.
     pub(crate) async fn orphans(&self, mut names: HashSet<String>) -> Result<Orphans, Error> {
-        let snapshot = self.inspect(|leader| {
-            let ledger = leader.ledger();
-            Snapshot {
-                settings: ledger.settings().clone(),
-                topology: leader.dispatcher().topology().clone(),
-                clients: ledger.clients().clone(),
-                branches: ledger.branches().clone(),
-            }
-        });
+        let snapshot = self.inspect(Snapshot::of);
         let (snapshot, adopts) = (snapshot.await?, self.adopts_sessions);
         blocking(move || {
             names.retain(|name| !snapshot.has_user(name));
@@ -96,14 +90,40 @@ pub(crate) const RESERVED_ACTION: &str = "remove what is left, choose another na
      with `isthmus users create NAME --adopt` (in the API, adopt=true)";
 
 /// Persistent structures, so that the search does not hold up the broker.
-struct Snapshot {
-    settings: Settings,
-    topology: Topology,
-    clients: Clients,
+pub(crate) struct Snapshot {
+    pub(crate) settings: Settings,
+    pub(crate) topology: Topology,
+    pub(crate) clients: Clients,
     branches: Branches,
 }
 
 impl Snapshot {
+    pub(crate) fn of(leader: &Leader<'_>) -> Snapshot {
+        let ledger = leader.ledger();
+        Snapshot {
+            settings: ledger.settings().clone(),
+            topology: leader.dispatcher().topology().clone(),
+            clients: ledger.clients().clone(),
+            branches: ledger.branches().clone(),
+        }
+    }
+
+    /// The users with whose permissions a setting that `stays` acts, each with one such setting.
+    pub(crate) fn owners(&self, stays: &dyn Fn(&SettingKey) -> bool) -> HashMap<String, String> {
+        let (found, kinds) = (RefCell::new(HashMap::new()), owners::KINDS.into_iter());
+        let all = kinds.chain([SettingKind::Subscription]).flat_map(|it| self.settings.of_kind(it));
+        for (key, table) in all.filter(|(key, _)| stays(key)) {
+            owners::renamed(key, table, &|owner| {
+                let OwnedObject { kind, name, .. } = owners::describe(key);
+                found
+                    .borrow_mut()
+                    .insert(owner.to_owned(), format!("{kind} '{name}' runs as this user"));
+                None
+            });
+        }
+        found.into_inner()
+    }
+
     fn has_user(&self, name: &str) -> bool {
         self.settings.get(&SettingKey::global(SettingKind::User, name)).is_some()
     }
@@ -122,7 +142,10 @@ impl Snapshot {
     }
 
     /// Describes the objects that can hold messages for each of `names`.
-    fn message_holders<'n>(&self, names: &'n HashSet<String>) -> HashMap<&'n str, Vec<String>> {
+    pub(crate) fn message_holders<'n>(
+        &self,
+        names: &'n HashSet<String>,
+    ) -> HashMap<&'n str, Vec<String>> {
         let mut found = HashMap::<&str, Vec<String>>::new();
         let mut add = |user: &str, kind: &str, name: &str, vhost: &str| {
             if let Some(user) = names.get(user) {

@@ -35,7 +35,7 @@ pub fn owned_by(settings: &Settings, user: &str) -> Vec<OwnedObject> {
     all.filter(|(key, table)| acts_as(key, table, user)).map(|(key, _)| describe(key)).collect()
 }
 
-fn describe(key: &SettingKey) -> OwnedObject {
+pub(super) fn describe(key: &SettingKey) -> OwnedObject {
     let (component, name) = key.component_and_name().unwrap_or(("", &*key.name));
     let kind = match (key.kind, component) {
         (SettingKind::Subscription, _) => "SNS subscription",

@@ -114,7 +114,7 @@ pub(crate) fn audit_intent() -> Option<u64> {
 }
 
 /// Whatever `client` changes from now on is the work of the request's user.
-pub(super) fn sign(client: Client) -> Client {
+pub(crate) fn sign(client: Client) -> Client {
     if let Some(author) = author() {
         client.act_for(author);
     }

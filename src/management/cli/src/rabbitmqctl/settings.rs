@@ -176,12 +176,12 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
                 .ok_or_else(|| Code::Data.with(format!("Queue '{queue}' was not found")))?;
         }
         Command::ExportDefinitions { file } if file.as_os_str() == "-" => {
-            return Ok(definitions::export(broker, None, None, false)?);
+            return Ok(definitions::export(broker, None, None, &Default::default())?);
         }
         Command::ExportDefinitions { file } => {
             let name = file.display();
             output.banner(&format!("Exporting definitions in JSON to a file at \"{name}\""));
-            definitions::export(broker, None, Some(&file), false)?;
+            definitions::export(broker, None, Some(&file), &Default::default())?;
         }
         Command::ImportDefinitions { file } => {
             import(cx, file.as_deref().unwrap_or(Path::new("-")))?

@@ -8,9 +8,10 @@ import { refreshNow } from '../poll.js'
 import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
 import { lossIn, lossOf } from '../ui/conditions.js'
-import { ask } from '../ui/dialog.js'
+import { ask, inform } from '../ui/dialog.js'
 import { checkbox, optional } from '../ui/form.js'
 import { localList } from '../ui/list.js'
+import { isTeam } from '../user.js'
 import { describeChange, effectsNotice } from './policies/effects.js'
 
 /** @type {Record<string, string>} those whose name in the document is not the label */
@@ -50,7 +51,7 @@ export function definitions() {
     const chosen = file.files?.[0]
     if (!chosen) return fill(error, 'Choose a file first.')
     try {
-      await confirm(await read(chosen), chosen.name, to.path(), result.show)
+      await confirm(await read(chosen), chosen.name, { path: to.path(), prunes: prune.value() }, result.show)
     } catch (failure) {
       fill(error, `Cannot import ${chosen.name}: ${failure instanceof Error ? failure.message : failure}`)
     }
@@ -58,15 +59,17 @@ export function definitions() {
 
   const secrets = checkbox('Include the passwords and keys of bridges and upstreams',
     { hint: 'Another broker needs them. An import into this broker keeps those that it has.' })
+  const prune = checkbox('Delete what the file omits', { hint: 'Only in its sections and virtual hosts, and nothing ' +
+    'that a client has created. Messages go to the trash.' })
   const exporting = card({ title: 'Export', description: 'Download a JSON file in RabbitMQ’s format.' }, from.node,
-    secrets.node,
-    notice('info', 'The file contains password hashes. Messages, access keys and the credentials of push ',
+    !isTeam() && secrets.node,
+    notice('info', !isTeam() && 'The file contains password hashes. ', 'Messages, access keys and the credentials of push ',
       'providers are not included.'),
     actions(button('Export definitions', async () => download(await get(from.path() + (secrets.value() ? '?secrets=true' : ''))),
-      { tag: 'administrator', icon: 'download' })))
+      { tag: 'policymaker', icon: 'download' })))
   const importing = card({ title: 'Import', description: 'Upload a file from Isthmus, or from RabbitMQ 3 or 4.' },
-    to.node, field('Definitions file', file), error,
-    actions(button('Preview import', preview, { tag: 'administrator', icon: 'upload', kind: 'primary' })))
+    to.node, field('Definitions file', file), prune.node, error,
+    actions(button('Preview import', preview, { tag: 'policymaker', icon: 'upload', kind: 'primary' })))
   return {
     title: 'Definitions', content: [grid(exporting, importing), result.node], refresh: result.refresh,
     description: 'Virtual hosts, users, permissions, policies, exchanges, queues, bindings, bridges, upstreams and SNS topics.',
@@ -75,7 +78,7 @@ export function definitions() {
 
 /** The whole broker, or one virtual host. @param {string} label */
 function scope(label) {
-  const input = select({}, [['', 'The whole broker']])
+  const input = select({}, isTeam() ? [] : [['', 'The whole broker']])
   return {
     node: field(label, input),
     path: () => input.value ? path`definitions/${input.value}` : 'definitions',
@@ -106,18 +109,28 @@ async function read(file) {
 /**
  * @param {{ text: string, document: Record<string, unknown> }} content
  * @param {string} name
- * @param {string} target
- * @param {(leftOut: Api.LeftOut[]) => void} show
+ * @param {{ path: string, prunes: boolean }} how
+ * @param {(leftOut: Api.LeftOut[], deleted?: number) => void} show
  */
-async function confirm({ text, document }, name, target, show) {
+async function confirm({ text, document }, name, { path: plainPath, prunes }, show) {
+  const asked = plainPath + (prunes ? '?prune=true' : '')
   /** @type {Api.ImportPreview} */
-  const preview = await change('POST', target.replace('definitions', 'definitions-preview'), text)
+  const preview = await change('POST', asked.replace('definitions', 'definitions-preview'), text)
+  const { pruning } = preview
+  if (prunes && !pruning) throw new Error('deleting needs release 0.6 on every node.')
+  if (pruning?.obstacles.length) {
+    return inform({ title: `Cannot import ${name}`, isWide: true, content: [
+      notice('warning', 'The broker cannot be made to match the file, so nothing was changed.'),
+      el('ul', {}, ...pruning.obstacles.map((why) => el('li', {}, why)))] })
+  }
+  const [target, deleted] = pruning ? [`${asked}&preview-id=${pruning.id}`, pruning.deleted.length] : [asked, undefined]
   /** @type {[string, string][]} */
   const found = Object.entries(document).flatMap(([section, entries]) =>
     Array.isArray(entries) && entries.length > 0 ? [[labelOf(section), count(entries.length)]] : [])
   ask({
-    title: `Import ${name}`, action: 'Import', done: '', isWide: true,
-    isDangerous: Boolean(lossOf(preview.effects) || preview.removed_passwords.length || preview.removes_last_administrator),
+    title: `Import ${name}`, action: deleted ? `Import and delete ${counted(deleted, 'object')}` : 'Import', done: '', isWide: true,
+    isDangerous: Boolean(deleted || lossOf(preview.effects) ||
+      preview.removed_passwords.length || preview.removes_last_administrator),
     content: [
       found.length > 0 ? properties(found, { isNarrow: true }).node
         : notice('warning', 'The file contains no definitions.'),
@@ -126,7 +139,7 @@ async function confirm({ text, document }, name, target, show) {
         'Existing queues and exchanges are not changed.')],
     // The text as it is: JavaScript would round large integers.
     requests: () => [{ method: 'POST', path: target, body: text, file: name, loss: lossIn(preview.effects) }],
-    then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? []),
+    then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? [], deleted),
   })
 }
 
@@ -139,8 +152,8 @@ const group = (title, items, isOpen = true) => items.length > 0 && optional(`${t
   el('ul', {}, ...items.slice(0, LISTED_MAX),
     items.length > LISTED_MAX && el('li', { class: 'muted' }, `and ${count(items.length - LISTED_MAX)} more`)))
 
-/** A leader with release 0.5 sends no `conversions` or `unchecked_passwords`. @param {Api.ImportPreview} preview */
-function consequences({ effects, conversions = [], differences, left_out: leftOut, unknown_fields: unknown,
+/** A leader with release 0.5 sends no `conversions`, `kept` or `unchecked_passwords`. @param {Api.ImportPreview} preview */
+function consequences({ effects, conversions = [], differences, kept = [], pruning, left_out: leftOut, unknown_fields: unknown,
   removed_passwords: lockedOut, removes_last_administrator: removesLast, unchecked_passwords: unchecked = [] }) {
   /** @param {Api.Difference['kind']} wanted */
   const of = (wanted) => differences.filter(({ kind }) => kind === wanted)
@@ -159,6 +172,10 @@ function consequences({ effects, conversions = [], differences, left_out: leftOu
       unchecked.length > LISTED_MAX ? ` and ${count(unchecked.length - LISTED_MAX)} more.` : '.',
       ' It cannot be compared, because the broker has replaced the imported hash.'),
     differences.length + unchecked.length + leftOut.length === 0 && notice('ok', 'The broker matches the file.'),
+    group('To be deleted', (pruning?.deleted ?? []).map(({ section, object, messages }) =>
+      item(section, object, messages > 0 ? `${counted(messages, 'message')} to the trash` : ''))),
+    group('Created empty, with earlier messages in the trash', (pruning?.in_trash ?? []).map(({ vhost, queue, messages }) =>
+      item('queues', { queue, vhost }, counted(messages, 'message')))),
     group('Converted from an earlier release, and paused', converted('pause')),
     group('Converted from an earlier release', converted('convert')),
     group('To review, because their effect has changed', converted('review')),
@@ -167,7 +184,8 @@ function consequences({ effects, conversions = [], differences, left_out: leftOu
     group('Skipped', leftOut.filter((entry) => !isPaused(entry)).map(problem)),
     group('Ignored fields', unknown.map(problem)),
     group('New', of('missing'), false),
-    group('Only in the broker, and kept', of('extra'), false),
+    !pruning && group('Only in the broker', of('extra'), false),
+    group('Not in the file, and always kept', kept.map(({ section, object, reason }) => item(section, object, reason)), false),
   ]
 }
 
@@ -186,16 +204,18 @@ function outcome() {
     ],
   })
 
-  /** @param {Api.LeftOut[]} leftOut */
-  function show(leftOut) {
+  /** @param {Api.LeftOut[]} leftOut @param {number} [deleted] only after an import that deletes */
+  function show(leftOut, deleted) {
     entries = leftOut.filter((entry) => !isPaused(entry))
     const paused = PAUSED.map(({ component, what, advice }) => {
       const n = leftOut.filter((entry) => isPaused(entry) && entry.object.component === component).length
       return n > 0 && notice('info', `${counted(n, what)} imported and paused. `, advice)
     })
-    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'), ...paused)
+    const [done, rest] = deleted === undefined ? ['All definitions were imported.', 'The rest was imported.']
+      : [`The broker matches the file. ${counted(deleted, 'object')} deleted.`, 'The broker still differs from the file.']
+    if (entries.length === 0) fill(node, notice('ok', done), ...paused)
     else {
-      fill(node, notice('warning', `${counted(entries.length, 'definition')} skipped. The rest was imported.`),
+      fill(node, notice('warning', `${counted(entries.length, 'definition')} skipped. ${rest}`),
         ...paused, list.node)
     }
     node.focus()

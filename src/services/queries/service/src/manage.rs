@@ -96,19 +96,10 @@ impl Request {
     /// The query as it is now, if the user may change it.
     fn current(&self) -> Result<Option<Stored>, Error> {
         let stored = Stored::of(&self.term.settings(), &self.key);
-        let Some(Definition { owner: Some(owner), owner_is_external, .. }) =
-            stored.as_ref().map(|stored| &stored.definition)
-        else {
-            return Ok(stored);
-        };
-        let is_own = self.user.is_internal() && !owner_is_external && **self.user.name() == **owner;
-        if is_own || self.is_administrator() {
-            return Ok(stored);
+        if let Some(Stored { definition, .. }) = &stored {
+            definition.check_user(&self.key.name, &*self.user)?;
         }
-        Err(refused(format!(
-            "only its owner '{owner}' and administrators may change query '{}'",
-            self.key.name
-        )))
+        Ok(stored)
     }
 
     /// Sets the owner to the one who is `named`, or to the user if there is none yet.

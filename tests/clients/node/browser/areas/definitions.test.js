@@ -31,6 +31,21 @@ test('a file from PowerShell is previewed and imported, and what was skipped is 
   assert.deepEqual(exported.queues.map(({ name }) => name), ['grüße'])
 })
 
+test('an import deletes what the file omits, after a preview', async () => {
+  await s.api('PUT', 'queues/%2F/obsolete', { durable: true })
+  await open(s.page, 'definitions')
+  await s.page.getByLabel('Delete what the file omits').check()
+  await upload(Buffer.from(JSON.stringify({ queues: [{ vhost: '/', nmae: 'grüße' }] })))
+  await s.dialog.getByText('nothing was changed').waitFor()
+  await s.dialog.getByRole('button', { name: 'Close' }).click()
+  await upload(Buffer.from(JSON.stringify({ queues: [{ vhost: '/', name: 'grüße' }] })))
+  await s.dialog.getByText('Queues · obsolete · /').waitFor()
+  await checkPage(s.page)
+  await s.dialog.getByRole('button', { name: 'Import and delete 1 object' }).click()
+  await s.page.getByText('The broker matches the file. 1 object deleted.').waitFor()
+  assert.deepEqual((await s.api('GET', 'queues')).map(({ name }) => name), ['grüße'])
+})
+
 test('the audit log is filtered, and restores a deleted exchange', async () => {
   await s.api('PUT', 'exchanges/%2F/events', { type: 'topic', durable: true })
   await s.api('DELETE', 'exchanges/%2F/events')

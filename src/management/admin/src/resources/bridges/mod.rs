@@ -333,20 +333,31 @@ pub(crate) async fn remove(
     bridge: (&str, &str),
     permanence: Permanence,
 ) -> Result<StatusCode, ApiError> {
-    use BridgeState::{Drained, Idle};
     caller.must_manage(api, bridge.0).await?;
-    let bridges = api.bridges()?;
-    bridges.check_change(&*caller.user, bridge)?;
-    if !permanence.is_permanent() && bridges.ends_remote_subscription(bridge) {
-        let found = bridges.list(Some(bridge.0), Some(bridge.1)).await;
-        if found.iter().any(|it| !matches!(it.state, Idle | Drained)) {
-            return Err(needs_permanent(
-                "the bridge is neither idle nor drained, so its subscription at the other broker \
-                 may have a backlog, which `isthmus bridges drain` forwards",
-            ));
-        }
+    api.bridges()?.check_change(&*caller.user, bridge)?;
+    if !permanence.is_permanent()
+        && let Some(why) = why_not_removable(api, bridge).await?
+    {
+        return Err(needs_permanent(why));
     }
     act(api, caller, bridge, BridgeAction::Named("delete")).await
+}
+
+/// Why deleting a bridge could lose messages that the trash cannot keep.
+pub(crate) async fn why_not_removable(
+    api: &Api,
+    bridge: (&str, &str),
+) -> Result<Option<&'static str>, ApiError> {
+    use BridgeState::{Drained, Idle};
+    let bridges = api.bridges()?;
+    if !bridges.ends_remote_subscription(bridge) {
+        return Ok(None);
+    }
+    let found = bridges.list(Some(bridge.0), Some(bridge.1)).await;
+    Ok(found.iter().any(|it| !matches!(it.state, Idle | Drained)).then_some(
+        "the bridge is neither idle nor drained, so its subscription at the other broker may have a \
+         backlog, which `isthmus bridges drain` forwards",
+    ))
 }
 
 async fn post(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use isthmus_auth::{Internal, SharedDirectory};
 use isthmus_broker::secrets::{self, Writer};
 use isthmus_broker::{Broker, Settings, User};
 use isthmus_definitions::objects::parameter::{
@@ -47,17 +48,24 @@ pub(super) fn all(settings: &Settings) -> impl Iterator<Item = Upstream<'_>> {
 
 /// Refuses a caller who is trusted less than the owner.
 fn check_owner(api: &Api, caller: &Caller, stored: Option<&Table>) -> Result<(), ApiError> {
-    let is_administrator = |name: &str| {
-        let user = isthmus_auth::Internal::without_login(&api.directory, name);
-        user.tags().iter().any(|tag| tag == Tag::Administrator.name())
-    };
+    Ok(check_user(&api.directory, &*caller.user, stored)?)
+}
+
+/// The same for a user.
+pub(crate) fn check_user(
+    directory: &SharedDirectory,
+    user: &dyn User,
+    stored: Option<&Table>,
+) -> Result<(), CommandError> {
+    let has_tag = |user: &dyn User| user.tags().iter().any(|tag| tag == Tag::Administrator.name());
+    let is_administrator = |name: &str| has_tag(&*Internal::without_login(directory, name));
     // Only administrators can be external owners.
     let is_protected = stored.is_some_and(|table| {
         table.get(EXTERNAL_OWNER).is_some() || owner(table).is_some_and(is_administrator)
     });
-    if is_protected && !caller.is(Tag::Administrator) {
+    if is_protected && !has_tag(user) {
         let text = "only administrators may change an administrator's upstream or upstream set";
-        return Err(CommandError::Refused(text.to_owned()).into());
+        return Err(CommandError::Refused(text.to_owned()));
     }
     Ok(())
 }

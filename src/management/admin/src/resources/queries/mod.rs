@@ -83,7 +83,7 @@ async fn get(
 }
 
 /// Does `action` for a policymaker: 201 if it has created the query.
-async fn act(
+pub(crate) async fn act(
     api: &Api,
     caller: Caller,
     (vhost, name): (String, String),

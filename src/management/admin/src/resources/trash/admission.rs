@@ -113,7 +113,10 @@ impl Api {
     }
 
     /// Why the trash would not keep these messages.
-    async fn why_permanent(&self, contents: &Contents) -> Result<Option<String>, ApiError> {
+    pub(super) async fn why_permanent(
+        &self,
+        contents: &Contents,
+    ) -> Result<Option<String>, ApiError> {
         let (limits, size) = (self.trash.limits(), contents.bytes);
         let is_mixed =
             || self.inspect(|leader| leader.ledger().formats().check_newest("").is_err());

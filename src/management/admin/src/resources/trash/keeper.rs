@@ -25,7 +25,7 @@ const LAST_MARGIN: u64 = 64 << 20;
 /// How long a service may take to delete its queues after a request, also across a failover.
 const CAPTURE_TIME: Duration = Duration::from_mins(2);
 
-const ITEMS_MAX: usize = 1000;
+pub(super) const ITEMS_MAX: usize = 1000;
 
 const PERIOD: Duration = Duration::from_secs(1);
 

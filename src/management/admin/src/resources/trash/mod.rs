@@ -4,6 +4,7 @@ mod admission;
 mod captures;
 mod keeper;
 mod obstacles;
+mod pruning;
 mod record;
 mod restore;
 mod routes;
@@ -29,6 +30,7 @@ use isthmus_model::{Action as Access, CommandError, QueueId, Reply, TopologyChan
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub(crate) use self::pruning::Held;
 use self::record::Item;
 pub(crate) use self::routes::Rule;
 pub(crate) use self::rule::{Permanence, enforce, needs_permanent};

@@ -1,0 +1,111 @@
+//! The virtual hosts and sections that a document covers.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use isthmus_api::definitions::sections;
+use serde_json::{Value, json};
+
+use crate::objects::{query, vhost};
+use crate::{Document, ImportOptions};
+
+pub(crate) struct Scope {
+    /// `None` for all.
+    vhosts: Option<HashSet<String>>,
+    sections: HashSet<&'static str>,
+    /// The virtual host of all objects, whatever they say.
+    pub(super) only: Option<String>,
+    /// The user who imports.
+    pub(super) user: Option<Arc<str>>,
+}
+
+impl Scope {
+    pub(crate) fn of(document: &Document, options: &ImportOptions) -> Scope {
+        let original = document.0.get("original_vhost_name").and_then(Value::as_str);
+        let only = options.vhost.as_deref().or(original).map(str::to_owned);
+        let is_list = |section: &&str| document.0.get(*section).is_some_and(Value::is_array);
+        let sections = HashSet::from_iter(sections().filter(is_list));
+        // The `vhost` of an IAM user is only its default.
+        let named =
+            sections.iter().filter(|section| **section != "iam_users").flat_map(|section| {
+                let field = if *section == "vhosts" { "name" } else { "vhost" };
+                document.section(section).iter().filter_map(move |entry| entry[field].as_str())
+            });
+        let vhosts = match &only {
+            Some(vhost) => Some(HashSet::from([vhost.clone()])),
+            None if options.all_vhosts => None,
+            None => {
+                Some(HashSet::<&str>::from_iter(named).into_iter().map(str::to_owned).collect())
+            }
+        };
+        let user = options.user.as_ref().filter(|user| user.is_internal());
+        Scope { vhosts, sections, only, user: user.map(|user| Arc::clone(user.name())) }
+    }
+
+    pub(super) fn has_vhost(&self, name: &str) -> bool {
+        self.vhosts.as_ref().is_none_or(|all| all.contains(name))
+    }
+
+    pub(super) fn has_section(&self, name: &str) -> bool {
+        self.sections.contains(name)
+    }
+}
+
+/// The values of fields that an ordinary import leaves as they are if they are omitted.
+fn defaults(section: &str, entry: &Value) -> Value {
+    match section {
+        "users" if entry["team"].as_str().is_some_and(|team| !team.is_empty()) => {
+            json!({ "tags": [], "limits": {}, "team_limits": {} })
+        }
+        "users" => json!({ "tags": [], "limits": {} }),
+        "vhosts" => {
+            let default = vhost::default_description(entry["name"].as_str().unwrap_or_default());
+            let given = |field, default| entry["metadata"].get(field).cloned().unwrap_or(default);
+            json!({
+                "description": given("description", json!(default)),
+                "tags": given("tags", json!([])),
+            })
+        }
+        "queues" => json!({ "attributes": {}, "tags": {} }),
+        "data_streams" => json!({ "attributes": {
+            "on_demand": false, "auto_distribution": false, "record_kib_max": 1024,
+            "warm_throughput_mibps": null, "kms_key_id": null, "shard_level_metrics": [],
+            "tags": {}, "policy": null,
+        } }),
+        _ => json!({}),
+    }
+}
+
+fn fill_in(given: &mut Value, defaults: Value) {
+    match (given, defaults) {
+        (given @ Value::Null, defaults) => *given = defaults,
+        (Value::Object(given), Value::Object(defaults)) => {
+            for (field, default) in defaults {
+                fill_in(given.entry(field).or_insert(Value::Null), default);
+            }
+        }
+        _ => {}
+    }
+}
+
+impl Document {
+    /// Spells out what its entries omit, so that removing a field from a file undoes it. Secrets
+    /// stay omitted.
+    pub(crate) fn fill_in_defaults(&mut self) {
+        for (section, entries) in &mut self.0 {
+            for entry in entries.as_array_mut().into_iter().flatten().filter(|it| it.is_object()) {
+                let defaults = defaults(section, entry);
+                fill_in(entry, defaults);
+            }
+        }
+    }
+
+    /// Makes `user` the owner of the queries that name none, as their route does.
+    pub(crate) fn fill_in_query_owner(&mut self, user: &str) {
+        let entries = self.0.get_mut("parameters").and_then(Value::as_array_mut);
+        for entry in entries.into_iter().flatten().filter(|it| it["component"] == query::COMPONENT)
+        {
+            fill_in(entry, json!({ "value": { "owner": user } }));
+        }
+    }
+}
