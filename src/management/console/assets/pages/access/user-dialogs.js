@@ -159,9 +159,9 @@ export async function editTags({ name, tags: initial }) {
 }
 
 /** @param {Api.User} user */
-export async function editTeam({ name, team = '' }) {
-  const vhosts = new Set([...(await vhostNames()).map((vhost) => vhost.name), team].filter(Boolean))
-  const input = select({}, [['', 'None'], ...vhosts], team)
+export async function editTeam({ name, team }) {
+  const vhosts = new Set([...(await vhostNames()).map((vhost) => vhost.name), team ?? ''].filter(Boolean))
+  const input = select({}, [['', 'None'], ...vhosts], team ?? '')
   ask({
     title: `Edit the team of ${name}`, action: 'Save', done: 'Team saved.',
     content: [field('Virtual host', input, 'Its policymakers can change the user’s password, permissions and limits, or delete ' +
