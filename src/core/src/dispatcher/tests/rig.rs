@@ -477,7 +477,6 @@ impl Rig {
         while self.propose() || self.commit() || self.timeout_ms() == Some(0) {
             self.dispatch();
         }
-        self.check_storage_usage();
     }
 
     /// Lets both clocks go on.
