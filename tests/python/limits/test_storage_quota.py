@@ -9,12 +9,12 @@ from urllib.request import Request, urlopen
 import pika
 import pytest
 import rstream
-import stomp
 from botocore.exceptions import ClientError
 from proton import Message, Timeout
 from proton.utils import BlockingConnection
 
 import rawopenwire
+import stomp
 import wire
 from broker import Broker
 from cluster import STABLE_LEADER, Cluster
@@ -51,7 +51,8 @@ def metrics(broker):
     url = f"http://127.0.0.1:{broker.ports['http']}/metrics/detailed?family=vhost_storage_metrics&vhost=%2F"
     login = {"authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
     with urlopen(Request(url, headers=login), timeout=20) as response:
-        samples = re.findall(r"^isthmus_vhost_storage_(\w+)\{.*\} (\d+)", response.read().decode(), re.M)
+        page = response.read().decode()
+    samples = re.findall(r"^isthmus_vhost_storage_(\w+)\{.*\} (\d+)", page, re.MULTILINE)
     return {name: int(value) for name, value in samples}
 
 
@@ -89,7 +90,7 @@ def test_a_full_host_refuses_only_its_own_publishers(broker, channel):
     found = {it["kind"]: it["severity"] for it in ask(broker, "GET", "findings").json["findings"]}
     assert found["storage_quota"] == "urgent"
     assert ask(broker, "POST", "exchanges/%2F/amq.default/publish", TEXT).status == 507
-    copy = {"action": "copy", "to": "q"}
+    copy = {"do": "copy", "to": "q", "all": True}
     assert "storage quota" in str(ask(broker, "POST", "queues/%2F/q/messages/act", copy).json)
     with connect(broker, "other") as connection:
         other = connection.channel()
@@ -230,7 +231,7 @@ def test_rate_limits_apply_to_every_route_that_publishes(broker, channel, of):
     ask(broker, "PUT", "topics/%2F/t", {})
     ask(broker, "PUT", "data-streams/%2F/shards", {"shards": 1})
     routes = {"exchanges/%2F/amq.default/publish": TEXT, "queues/%2F/q/send": {"body": "x"},
-              "topics/%2F/t/publish": {"message": "x"}, "data-streams/%2F/shards/records": {"data": "x"}}
+              "topics/%2F/t/publish": {"message": "x"}, "data-streams/%2F/shards/records": {"data": "x", "partition_key": "k"}}
     limit(broker, 0, "max-publishes-per-second", of)
     answers = [ask(broker, "POST", *route) for route in routes.items()]
     assert [(it.status, it.headers["retry-after"]) for it in answers] == [(429, "1")] * len(routes)
