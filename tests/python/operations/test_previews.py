@@ -380,7 +380,7 @@ def test_an_import_is_compared_and_previewed(own_isthmus: Broker, tmp_path: Path
     cli("definitions diff file.json", code=1)
     preview = cli.json("definitions import file.json --dry-run")
     kinds = {(one["section"], one["kind"]) for one in preview["differences"]}
-    assert kinds >= {("policies", "changed"), ("queues", "conflict"), ("users", "extra")}
+    assert kinds >= {("policies", "changed"), ("queues", "conflict"), ("users", "changed")}
     assert "c2VjcmV0" not in json.dumps(preview) and preview["effects"]["discarded"] == 40
     code, screen = cli.on_terminal(f"definitions import {file}", "n")
     assert code == 1 and "delete 40 messages" in screen

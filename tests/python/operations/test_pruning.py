@@ -4,11 +4,14 @@ import json
 
 import pytest
 
+import test_destructive_routes
 from broker import Broker
 from helpers import eventually
 from test_cli import Cli
-from test_destructive_routes import COUNT, S3, UNREACHABLE, Host, broker, host  # noqa: F401 - fixtures
+from test_destructive_routes import COUNT, S3, UNREACHABLE, Host
 from test_management import ask
+
+broker, host = test_destructive_routes.broker, test_destructive_routes.host
 
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
@@ -99,10 +102,10 @@ def test_a_change_is_reviewed_applied_and_rolled_back(files, host):
 
     files.write(**yesterday)
     (item,) = [it for it in host.trash() if it["messages"]]
-    assert f"isthmus trash restore {item['id']}" in files.run("import --prune --dry-run")
+    assert f"isthmus trash restore --id {item['id']}" in files.run("import --prune --dry-run")
     files.apply(**yesterday)
     assert (files.names("queues"), files.names("exchanges"), files.names("policies")) == (["old"], [], [])
-    files.cli(f"trash restore {item['id']}")
+    files.cli(f"trash restore --id {item['id']}")
     eventually(lambda: host.held("queue", "old") == COUNT)
 
 
@@ -165,11 +168,11 @@ def test_a_bridge_keeps_its_ends_and_leaves_its_backlog_in_the_trash(files, host
     assert [(it["kind"], it["messages"]) for it in host.trash()] == [("bridge", COUNT)]
 
 
-@pytest.mark.parametrize("kind", ["stream", "exchange", "data_stream", "delivery_stream", "topic"])
+@pytest.mark.parametrize("kind", ["stream", "exchange", "data_stream", "delivery_stream", "subscription"])
 def test_every_kind_of_object_leaves_its_messages_in_the_trash(files, host, kind):
     getattr(host, kind)()
     sections = ("queues", "exchanges", "bindings", "topics", "subscriptions", "data_streams", "delivery_streams")
-    files.apply(**dict.fromkeys(sections, []))
+    files.apply(**{section: [] for section in sections})
     assert [(it["kind"], it["messages"]) for it in host.trash() if it["messages"]] == [(kind, COUNT)]
     assert not any(host("GET", "definitions/{vhost}").values()) and host.losses() == []
 
@@ -194,7 +197,8 @@ def test_a_deletion_makes_room_under_a_limit_and_other_refusals_prevent_deletion
     files.apply(parameters=limit, queues=[queue("b")], bindings=[binding("amq.direct", "b")])
     assert files.names("queues") == ["b"]
     assert "incomplete" in files.refused(parameters=limit, queues=[queue("b"), queue("c")])
-    assert "incomplete" in files.refused(parameters=[], queues=[queue("d", message_deduplication=7)])
+    files.apply(parameters=[])
+    assert "incomplete" in files.refused(queues=[queue("d", message_deduplication=7)])
     assert files.names("queues") == ["b"]
 
 

@@ -54,7 +54,7 @@ pub(super) fn check_obstacles(
 fn in_trash(TrashedMessages { item, vhost, queue, messages }: &TrashedMessages) -> String {
     format!(
         "queue '{queue}' in vhost '{vhost}' starts empty; the trash has {} from before its deletion: \
-         isthmus trash restore {item}",
+         isthmus trash restore --id {item}",
         counted(*messages, "message")
     )
 }
