@@ -200,7 +200,7 @@ def test_a_blocked_shard_is_reported_and_survives_a_restart(tmp_path):
         [finding] = until(lambda: findings(site))
         assert "shardId-000000000000" in json.dumps(finding)
         assert "ConnectionError: the database is down" in json.dumps(finding)
-        assert site.wait("ledger", "running", forwarded=3, in_flight=0)["backlog"] == 3
+        assert site.wait("ledger", "retrying", forwarded=3, in_flight=0)["backlog"] == 3
         site.restart()
         # The finding's advice.
         site.bridge("ledger", dest_max_receive_count=1, **keys)
