@@ -347,8 +347,9 @@ impl Checker {
             let left_out = LeftOut::new("users", entry, LeftOutCode::Unsupported, reason, action);
             self.left_out.push(left_out.field("password_hash"));
         }
-        let limits = self.limits("users", entry, limits, &Limits::OF_USERS);
-        if !limits.is_empty() || removes_limits {
+        let current = self.existing.directory.administrators_limits(name);
+        let limits = self.limits("users", entry, limits, &Limits::OF_USERS, current);
+        if let Some(limits) = limits.filter(|it| !it.is_empty() || removes_limits) {
             let key = SettingKey::global(SettingKind::UserLimit, name);
             let value = (!removes_limits).then(|| Arc::new(limits));
             let change = Change::Manage(ManageOp::Set { key, value });
@@ -359,14 +360,17 @@ impl Checker {
         Ok(Some(Change::Manage(ManageOp::Set { key, value: Some(Arc::new(user.table())) })))
     }
 
-    /// The limits that exist here; others are left out.
+    /// The limits that exist here; others are left out. `None` if the `current` ones must stay,
+    /// because a mistyped limit would otherwise remove the one that it was meant to change.
     fn limits(
         &mut self,
         section: &str,
         entry: &Value,
         mut limits: Map<String, Value>,
         known: &[&str],
-    ) -> Table {
+        current: Limits,
+    ) -> Option<Table> {
+        let (count, has_current) = (limits.len(), current != Limits::default());
         limits.retain(|name, value| {
             let is_known = known.contains(&name.as_str());
             if is_known && value.is_i64() {
@@ -376,11 +380,12 @@ impl Checker {
                 true => (LeftOutCode::Invalid, "the limit must be an integer"),
                 false => (LeftOutCode::Unsupported, "there is no such limit"),
             };
-            let left_out = LeftOut::new(section, entry, code, reason, CORRECT);
+            let effect = if has_current { "; all current limits stay" } else { "" };
+            let left_out = LeftOut::new(section, entry, code, format!("{reason}{effect}"), CORRECT);
             self.left_out.push(left_out.field(name.clone()));
             false
         });
-        convert::table(limits)
+        (limits.len() == count || !has_current).then(|| convert::table(limits))
     }
 
     fn must_exist(&self, section: &str, entry: &Value, user: &str) -> Result<(), LeftOut> {
@@ -538,8 +543,13 @@ impl Checker {
             }
             "vhost-limits" => {
                 let key = SettingKey::of_vhost(SettingKind::VhostLimit, vhost, "");
-                let limits = self.limits(SECTION, entry, object(value), &Limits::OF_VHOSTS);
-                Checker::setting(SECTION, entry, key, limits).map(Some)
+                let Value::Object(given) = value else {
+                    let why = "the value must be an object of limits";
+                    return Err(LeftOut::new(SECTION, entry, LeftOutCode::Invalid, why, CORRECT));
+                };
+                let current = self.existing.directory.vhost_limits(vhost);
+                let limits = self.limits(SECTION, entry, given, &Limits::OF_VHOSTS, current);
+                limits.map(|limits| Checker::setting(SECTION, entry, key, limits)).transpose()
             }
             _ => {
                 parameter::check_component(component).map_err(|error| {

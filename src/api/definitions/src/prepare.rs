@@ -104,10 +104,11 @@ impl Definitions {
         team_user: Option<&Arc<dyn User>>,
     ) -> Result<(Import, ImportPreview), Error> {
         let (own, owner) = (options.clone(), team_user.map(|user| Arc::clone(user.name())));
+        let queue_type = self.default_queue_type.clone();
         let (document, scope, unknown_fields) = blocking(move || {
             let (scope, unknown_fields) = (Scope::of(&document, &own), document.unknown_fields());
             if own.prunes {
-                document.fill_in_defaults();
+                document.fill_in_defaults(queue_type.as_deref());
             }
             owner.iter().for_each(|name| document.fill_in_query_owner(name));
             (document, scope, unknown_fields)

@@ -1,5 +1,9 @@
 //! Finds fields that an import ignores, which are usually typing errors.
 
+use std::collections::HashSet;
+
+use serde_json::{Value, json};
+
 use crate::left_out::CORRECT;
 use crate::{Document, LeftOut, LeftOutCode};
 
@@ -38,6 +42,23 @@ impl Document {
                 }
             }
         }
+        found.extend(self.ignored_vhost_limits());
         found
+    }
+
+    /// RabbitMQ's exports repeat the limits of a virtual host there, but only the parameter sets them.
+    fn ignored_vhost_limits(&self) -> impl Iterator<Item = LeftOut> {
+        let parameters = self.section("parameters").iter();
+        let limits = parameters.filter(|it| it["component"] == "vhost-limits");
+        let limited: HashSet<_> = limits.filter_map(|it| it["vhost"].as_str()).collect();
+        let is_ignored = move |entry: &&Value| {
+            let is_empty = [json!(null), json!([]), json!({})].contains(&entry["limits"]);
+            !is_empty && entry["name"].as_str().is_some_and(|name| !limited.contains(name))
+        };
+        self.section("vhosts").iter().filter(is_ignored).map(|entry| {
+            let reason =
+                "it has no effect; write them as a parameter with the component vhost-limits";
+            LeftOut::new("vhosts", entry, LeftOutCode::Invalid, reason, CORRECT).field("limits")
+        })
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use isthmus_api::bridges::{BridgeEndTest, BridgeTestResult};
 use isthmus_broker::secrets::{self, Writer};
-use isthmus_broker::{Client, Environment, User};
+use isthmus_broker::{Client, Environment, Unrestricted, User};
 use isthmus_model::Action::{Read, Write};
-use isthmus_model::{CommandError, Resource, Value};
+use isthmus_model::{CommandError, Resource, TopologyChange, Value};
 
 use crate::context::{Context, check_access};
 use crate::definition::{Definition, Input, Output};
@@ -19,9 +19,9 @@ use crate::existence::{Unchecked, check_source, unchecked_at};
 use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
 use crate::remote::Trust;
-use crate::sample;
 use crate::stored::{COMPONENT, Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
+use crate::{local, sample};
 
 /// Bridges that a broker may have.
 pub(crate) const BRIDGES_MAX: usize = 1_000;
@@ -127,6 +127,9 @@ impl Bridges {
             let _changing = self.shared.changing.lock().await;
             let (old, restarts) = (self.shared.plan(key), matches!(action, Action::Restart));
             let new = self.decide(user, key, old.clone(), action).await?;
+            if new.is_none() && old.as_ref().is_some_and(|old| old.owner == Owner::Nobody) {
+                self.delete_buffer(user, key).await?;
+            }
             if new != old {
                 store(&self.shared.broker, operator, key, new.as_ref()).await?;
             }
@@ -150,7 +153,7 @@ impl Bridges {
         (vhost, name): (&str, &str),
     ) -> Result<(), CommandError> {
         let plan = self.shared.plan(&Key::new(vhost, name));
-        plan.map_or(Ok(()), |plan| self.check_owner(user, &plan.owner))
+        plan.map_or(Ok(()), |plan| self.check_owner(user, &plan))
     }
 
     /// Whether deleting a bridge ends an MQTT session or a durable subscription at another broker.
@@ -174,13 +177,37 @@ impl Bridges {
     }
 
     /// Refuses a user who is trusted less than the owner, whose credentials the bridge uses.
-    fn check_owner(&self, user: &dyn User, owner: &Owner) -> Result<(), CommandError> {
+    fn check_owner(&self, user: &dyn User, plan: &Plan) -> Result<(), CommandError> {
         let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));
-        if is_privileged(self.shared.trust(owner)) && !is_privileged(Trust::of(user)) {
-            let text = "only administrators may change or test a bridge of an administrator or of the file";
-            return Err(CommandError::Refused(text.to_owned()));
+        let text = if is_privileged(Trust::of(user)) {
+            return Ok(());
+        } else if is_privileged(self.shared.trust(&plan.owner)) {
+            "only administrators may change or test a bridge of an administrator or of the file"
+        } else if plan.owner == Owner::Nobody && !secrets::texts(&plan.value).is_empty() {
+            "only administrators may change or test an imported bridge that has a password or a key"
+        } else {
+            return Ok(());
+        };
+        Err(CommandError::Refused(text.to_owned()))
+    }
+
+    /// Deletes the local queue of a bridge without an owner, whose worker has nobody to act as. The
+    /// queue exists if it was imported or restored too.
+    async fn delete_buffer(&self, user: &dyn User, key: &Key) -> Result<(), CommandError> {
+        let Some((vhost, queue)) = self.buffer((&key.vhost, &key.name)) else { return Ok(()) };
+        let deleting = async {
+            let client = self.shared.broker.client(vhost.as_str().into(), Box::new(Unrestricted));
+            let client = client.await?;
+            client.describe_queue(&queue).await?;
+            check_access(user, &vhost, &[(Read, Resource::Queue(&queue))]).await?;
+            let name = queue.as_str().into();
+            let delete = TopologyChange::DeleteQueue { name, if_unused: true, if_empty: false };
+            local::change(&client, delete).await
+        };
+        match deleting.await {
+            Err(CommandError::NotFound(_)) => Ok(()),
+            result => result,
         }
-        Ok(())
     }
 
     /// The bridge that `user` defines with `given`, whose masks stand for the secrets of `old`.
@@ -239,7 +266,7 @@ impl Bridges {
         action: Action,
     ) -> Result<Option<Plan>, CommandError> {
         if let Some(old) = &old {
-            self.check_owner(user, &old.owner)?;
+            self.check_owner(user, old)?;
         }
         let plan = match (action, old) {
             (Action::Delete, _) if self.shared.has_parameter(key) => return Ok(None),
@@ -375,16 +402,17 @@ impl Bridges {
             let plan = match (value, self.shared.plan(&key)) {
                 (Some(value), old) => {
                     if let Some(old) = old.as_ref().filter(|_| secrets::missing(&value).is_some()) {
-                        self.check_owner(user, &old.owner)?;
+                        self.check_owner(user, old)?;
                     }
                     self.defined(user, &value, old.as_ref())?
                 }
-                (None, Some(Plan { owner: Owner::Nobody, value, .. })) => {
-                    plan_of(&self.shared.env, user, value)?
+                (None, Some(old @ Plan { owner: Owner::Nobody, .. })) => {
+                    self.check_owner(user, &old)?;
+                    plan_of(&self.shared.env, user, old.value)?
                 }
                 (None, plan) => plan.ok_or_else(|| not_found(&key))?,
             };
-            self.check_owner(user, &plan.owner)?;
+            self.check_owner(user, &plan)?;
             let mut cx = self.checked(&key, &plan, &self.shared.origin().await?).await?;
             cx.is_test = true;
             self.protect_sessions(&cx)?;

@@ -21,7 +21,7 @@ const TAGS: &str = "tags";
 const METADATA: &str = "metadata";
 
 /// The type of queues that are declared without one, unless the virtual host says another.
-const CLASSIC: &str = "classic";
+pub(crate) const CLASSIC: &str = "classic";
 
 /// Refuses names that virtual hosts cannot have.
 ///

@@ -90,12 +90,15 @@ fn fill_in(given: &mut Value, defaults: Value) {
 
 impl Document {
     /// Spells out what its entries omit, so that removing a field from a file undoes it. Secrets
-    /// stay omitted.
-    pub(crate) fn fill_in_defaults(&mut self) {
+    /// stay omitted, and so does the protection of a virtual host.
+    pub(crate) fn fill_in_defaults(&mut self, queue_type: Option<&str>) {
         for (section, entries) in &mut self.0 {
             for entry in entries.as_array_mut().into_iter().flatten().filter(|it| it.is_object()) {
                 let defaults = defaults(section, entry);
                 fill_in(entry, defaults);
+                if let ("vhosts", Value::Object(given)) = (section.as_str(), entry) {
+                    vhost::fill_in_queue_type(given, queue_type.unwrap_or(vhost::CLASSIC));
+                }
             }
         }
     }

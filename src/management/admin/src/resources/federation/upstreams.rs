@@ -61,7 +61,10 @@ pub(crate) fn check_user(
     let is_administrator = |name: &str| has_tag(&*Internal::without_login(directory, name));
     // Only administrators can be external owners.
     let is_protected = stored.is_some_and(|table| {
-        table.get(EXTERNAL_OWNER).is_some() || owner(table).is_some_and(is_administrator)
+        // One without an owner was imported by an administrator.
+        let has_secrets = || table.get(VALUE).is_some_and(|it| !secrets::texts(it).is_empty());
+        table.get(EXTERNAL_OWNER).is_some()
+            || owner(table).map_or_else(has_secrets, is_administrator)
     });
     if is_protected && !has_tag(user) {
         let text = "only administrators may change an administrator's upstream or upstream set";

@@ -37,7 +37,10 @@ fn is_of_team(api: &Api, caller: &Caller, item: &Item) -> bool {
     let is_of_colleague = || {
         let user = Internal::without_login(&api.directory, item.user());
         let other = Caller { tags: user.tags(), user };
-        other.is(Tag::Policymaker) && !other.is(Tag::Administrator)
+        // A virtual host that was deleted and created again may belong to another team.
+        let (name, vhost) = (item.user().into(), item.home().into());
+        let is_member = api.directory.load().permission(&name, &vhost).is_some();
+        is_member && other.is(Tag::Policymaker) && !other.is(Tag::Administrator)
     };
     let is_own = item.user() == &**caller.user.name();
     match item.kind {
