@@ -19,8 +19,8 @@ use crate::common::error::{Code, Error};
 use crate::common::managed::REGION;
 use crate::common::protocol::{Names, Protocol, read_json};
 use crate::common::queue::settings::{
-    BY_GROUP, CREATED, Given, MODIFIED, REDRIVE, REDRIVE_ALLOW, RETENTION, default_of, is_fifo,
-    settable,
+    BY_GROUP, CREATED, Given, KMS_KEY, MODIFIED, REDRIVE, REDRIVE_ALLOW, RETENTION, SQS_SSE,
+    default_of, is_fifo, settable,
 };
 use crate::common::queue::{TAG_PREFIX, is_same_json, tags_among};
 use crate::common::value::Fields;
@@ -155,6 +155,16 @@ impl<'e> Entry<'e> {
         }
         let is_fifo = has_strict_groups(&table);
         let needs_fifo = |name: &&str| !is_fifo && settable(false).all(|other| other != *name);
+        // Emulators of SQS report these on standard queues, and both kinds of encryption at once.
+        // Migration plans and earlier exports repeat that.
+        given.retain(|name, value| {
+            !needs_fifo(&name.as_str()) || default_of(name).is_none_or(|it| it != text(value))
+        });
+        if given.contains_key(CREATED)
+            && given.get(KMS_KEY).is_some_and(|key| !text(key).is_empty())
+        {
+            given.remove(SQS_SSE);
+        }
         if let Some(name) = settable(true).filter(needs_fifo).find(|it| given.contains_key(*it)) {
             return Err(invalid(format!(r#"{name} needs "FifoQueue": true"#)));
         }
@@ -316,6 +326,17 @@ mod tests {
             json!({ "FifoQueue": "true" })
         );
         imported(json!({}), Some(&old)).expect_err("FIFO");
+    }
+
+    #[test]
+    fn what_an_emulator_has_reported_is_imported() {
+        let given = json!({
+            "CreatedTimestamp": "1", "ContentBasedDeduplication": "false",
+            "KmsMasterKeyId": "key", "SqsManagedSseEnabled": "true",
+        });
+        let stored = imported(given, None).expect("valid");
+        let expected = json!({ "KmsMasterKeyId": "key", "SqsManagedSseEnabled": "false" });
+        assert_eq!(Value::from(attributes(ACCOUNT, "q.fifo", &stored)), expected);
     }
 
     #[test]
