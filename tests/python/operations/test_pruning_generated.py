@@ -7,6 +7,7 @@ import pytest
 from broker import Broker
 from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
+from node_cli import must
 from test_destructive_routes import COUNT, Host
 from test_pruning import EVERYTHING, Files, binding, exchange, parameter, policy, queue
 
@@ -79,15 +80,18 @@ class Run:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_random_states_across_a_crash(tmp_path, seed):
+def test_random_states_across_a_crash_and_a_backup(tmp_path, seed):
     with Broker(tmp_path / "data") as broker:
         run = Run(Host(broker, "shop"), tmp_path, seed)
-        for step in range(12):
+        for step in range(8):
             if step == 4:
                 broker.kill()
                 broker.start()
-            elif step == 8:
-                broker.restart()
+            run.step()
+        must(broker, "backup", tmp_path / "backup")
+        broker.copy_secret(tmp_path / "backup")
+    with Broker(tmp_path / "backup") as run.host.broker:
+        for _ in range(4):
             run.step()
 
 

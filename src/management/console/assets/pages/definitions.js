@@ -136,7 +136,7 @@ async function confirm({ text, document }, name, { path: plainPath, prunes }, sh
         : notice('warning', 'The file contains no definitions.'),
       ...consequences(preview),
       notice('info', 'Existing users, permissions, policies, limits, topics and subscriptions are replaced. ',
-        'Existing queues and exchanges are not changed.')],
+        'Existing queues and exchanges keep their type and arguments.')],
     // The text as it is: JavaScript would round large integers.
     requests: () => [{ method: 'POST', path: target, body: text, file: name, loss: lossIn(preview.effects) }],
     then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? [], deleted),
