@@ -339,33 +339,15 @@ impl Acting<'_> {
         };
         let layout = &Layout::of(&bridges.shared).await?;
         let (name, cx, management) = (&*found.name, &cx, bridges.trusted_management(found));
-        let mut harm = None;
-        // Turning all moves shares one survey, but only a new one justifies a refusal.
-        for is_confirming in [false, true] {
-            let surveyed = match management {
-                Some((uri, of)) if is_confirming => {
-                    Some(survey::current(&bridges.shared, self.vhost, uri, of).await)
-                }
-                Some((uri, of)) => Some(survey::recent(&bridges.shared, self.vhost, uri, of).await),
-                None => None,
-            };
-            // A rollback must not depend on the old broker's management API.
-            let survey = surveyed.as_deref().and_then(|it| it.as_ref().ok());
-            let turning = Turning {
-                turn,
-                name,
-                cx,
-                found: Some(found),
-                layout,
-                survey,
-                terms: None,
-                is_preview: false,
-            };
-            harm = turning.harm().await;
-            if harm.is_none() {
-                break;
-            }
-        }
+        let surveyed = match management {
+            Some((uri, of)) => Some(survey::current(&bridges.shared, self.vhost, uri, of).await),
+            None => None,
+        };
+        // A rollback must not depend on the old broker's management API.
+        let survey = surveyed.as_deref().and_then(|it| it.as_ref().ok());
+        let (found, terms) = (Some(found), None);
+        let turning = Turning { turn, name, cx, found, layout, survey, terms, is_preview: false };
+        let harm = turning.harm().await;
         harm.map_or(Ok(()), |harm| Err(refusal(&harm)))
     }
 }

@@ -105,6 +105,11 @@ fn is_buffer(queue: &QueueDef) -> bool {
     Internal::of(queue) == Some(Internal::Bridge)
 }
 
+/// Whether only one client can consume from it.
+fn is_private(queue: &QueueDef) -> bool {
+    matches!(queue.lifetime, Lifetime::Exclusive(_)) || Internal::of_name(&queue.name).is_some()
+}
+
 /// Decides for the reply addresses of one batch.
 struct Check<'a> {
     cx: &'a Context,
@@ -125,7 +130,10 @@ impl Check<'_> {
     /// Whether a reply that is sent here would miss a caller at the old broker; `None` if that does
     /// not tell.
     async fn misses_old_caller(&mut self, address: &Destination) -> Result<Option<bool>, Failure> {
-        if !self.here.queues(address).is_empty() {
+        // A temporary subscriber of a shared topic may be another caller.
+        let is_for_caller =
+            |it: &&QueueDef| address.kind() != Kind::Topic || is_buffer(it) || !is_private(it);
+        if self.here.queues(address).iter().any(is_for_caller) {
             return Ok(Some(false));
         }
         match (self.route.is_activemq, address.kind()) {
@@ -154,8 +162,7 @@ impl Check<'_> {
             return Ok(!queues.is_empty() && !is_moved());
         }
         for queue in queues.into_iter().filter(|queue| !is_queue_moved(cx, &queue.name)) {
-            let is_private = matches!(queue.lifetime, Lifetime::Exclusive(_))
-                || Internal::of_name(&queue.name).is_some();
+            let is_private = is_private(queue);
             // ActiveMQ creates the queue for the reply, and a later move can bring it.
             let exists = match is_private || self.route.is_activemq {
                 true => None,

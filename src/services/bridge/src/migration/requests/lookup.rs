@@ -25,6 +25,11 @@ const FRESH_FOR: Duration = Duration::from_secs(30);
 /// does not list them.
 const LISTED_PREFIX: &str = "ID:";
 
+/// Whether RabbitMQ has chosen `name`, or it is a UUID, as Celery's reply queues are.
+fn is_generated(name: &str) -> bool {
+    name.starts_with("amq.") || name.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+}
+
 /// What the old broker has recently said.
 #[derive(Default)]
 pub(super) struct Answers {
@@ -33,8 +38,8 @@ pub(super) struct Answers {
     /// ActiveMQ's temporary destinations.
     temporary: HashSet<Destination>,
     lacks_advisories: bool,
-    /// Whether a topic of ActiveMQ has a subscriber.
-    topics: HashMap<String, bool>,
+    /// ActiveMQ's topics that have a subscriber.
+    topics: HashSet<String>,
     expires_at: Option<Instant>,
 }
 
@@ -79,7 +84,10 @@ impl<'a> Lookup<'a> {
             }
             connection.open_channel().await?;
         }
-        self.answers.queues.insert(Arc::clone(name), exists);
+        // A caller with a fixed name may return at any time.
+        if exists != Some(false) || is_generated(name) {
+            self.answers.queues.insert(Arc::clone(name), exists);
+        }
         Ok(exists)
     }
 
@@ -112,19 +120,17 @@ impl<'a> Lookup<'a> {
             return Ok(None);
         };
         let (shared, vhost, of) = (&cx.shared, &cx.vhost, Product::ActiveMq);
-        let surveyed = match (self.answers.topics.get(topic).copied(), self.surveyed.clone()) {
-            (Some(true), _) => return Ok(Some(true)),
-            (_, Some(surveyed)) => surveyed,
-            (Some(false), None) => survey::recent(shared, vhost, uri, of).await,
-            // A new caller has subscribed just before its request.
-            (None, None) => {
-                let fresh = survey::fresh(shared, vhost, uri, of).await;
-                Arc::clone(self.surveyed.insert(fresh))
-            }
+        if self.answers.topics.contains(topic) {
+            return Ok(Some(true));
+        }
+        // A caller may have subscribed just before its request.
+        let surveyed = match &self.surveyed {
+            Some(surveyed) => surveyed,
+            None => self.surveyed.insert(survey::fresh(shared, vhost, uri, of).await),
         };
         let survey = surveyed.as_ref().as_ref().map_err(Failure::temporary)?;
         let has_one = survey.topics.iter().any(|it| topics::overlap(&binding_key(it), topic));
-        self.answers.topics.insert(topic.to_owned(), has_one);
+        self.answers.topics.extend(has_one.then(|| topic.to_owned()));
         Ok(Some(has_one))
     }
 
