@@ -168,6 +168,36 @@ def test_a_bridge_keeps_its_ends_and_leaves_its_backlog_in_the_trash(files, host
     assert [(it["kind"], it["messages"]) for it in host.trash()] == [("bridge", COUNT)]
 
 
+def test_a_bridge_that_was_never_resumed_takes_its_restored_queue_along(files, host):
+    value = {"src-exchange": "amq.topic", "src-exchange-key": "up", "dest-uri": f"amqp://site:secret@{UNREACHABLE}"}
+    bridges = [parameter("shovel", "uplink", value)]
+    files.apply(parameters=bridges)
+    host("POST", "bridges/{vhost}/uplink/resume", {})
+    eventually(lambda: host("GET", "exchanges/{vhost}/amq.topic/bindings/source"))
+    host.publish("amq.topic", "up")
+    files.apply(parameters=[])
+    files.apply(parameters=bridges)
+    files.cli(f"trash restore uplink --vhost {host.name}")
+    files.apply(parameters=[])
+    assert files.names("queues") == []
+    assert [(it["kind"], it["messages"]) for it in host.trash()] == [("bridge", COUNT)]
+
+
+def test_a_mistyped_limit_removes_none(files, host):
+    host("PUT", "vhost-limits/{vhost}/max-bytes", {"value": 1000})
+    for value in {"max-bytes": "10GiB"}, {"max-byte": 5}, 5:
+        files.write(parameters=[parameter("vhost-limits", "limits", value)])
+        files.run("import")
+        assert host("GET", "vhost-limits/{vhost}")[0]["value"] == {"max-bytes": 1000}
+    assert "vhost-limits" in files.refused(vhosts=[{"name": host.name, "limits": {"max-bytes": 5}}])
+
+
+def test_a_rollback_resets_the_default_queue_type(files, host):
+    files.apply(vhosts=[{"name": host.name, "default_queue_type": "stream"}])
+    files.apply()
+    assert host("GET", "vhosts/{vhost}")["default_queue_type"] == "classic"
+
+
 @pytest.mark.parametrize("kind", ["stream", "exchange", "data_stream", "delivery_stream", "subscription"])
 def test_every_kind_of_object_leaves_its_messages_in_the_trash(files, host, kind):
     getattr(host, kind)()

@@ -279,6 +279,32 @@ def test_it_restores_the_deletions_of_its_team(broker):
         assert connection.channel().basic_get("us-own")[2] == b"us-own"
 
 
+def test_it_does_not_inherit_the_trash_of_an_earlier_team(broker):
+    for user in "earlier", "later":
+        do(broker, "guest", "PUT", "vhosts/reused", {})
+        do(broker, "guest", "PUT", f"users/{user}", LOGIN | {"tags": "policymaker", "permissions": {"reused": ALL}})
+        assert do(broker, user, "GET", "trash") == []
+        do(broker, user, "PUT", "queues/reused/private", {"durable": True})
+        publish(broker, "private", "reused")
+        do(broker, user, "DELETE", "queues/reused/private")
+        assert len(do(broker, user, "GET", "trash")) == 1
+        do(broker, "guest", "DELETE", "vhosts/reused")
+
+
+def test_it_cannot_take_over_the_secrets_of_an_import(broker):
+    uri = "amqp://site:key@127.0.0.1:1"
+    values = {"shovel": {"src-queue": "in", "dest-uri": uri}, "federation-upstream": {"uri": uri}}
+    parameters = [{"vhost": "shop", "component": kind, "name": "imported", "value": it} for kind, it in values.items()]
+    do(broker, "guest", "POST", "definitions", {"parameters": parameters})
+    for action in "resume", "test":
+        assert request(broker, "team", "POST", f"bridges/shop/imported/{action}", {}).status == 403
+    for kind in values:
+        path = f"parameters/{kind}/shop/imported"
+        masked = {"value": do(broker, "team", "GET", path)["value"]}
+        assert request(broker, "team", "PUT", path, masked).status == 403
+        do(broker, "guest", "DELETE", path)
+
+
 def test_the_commands(broker, tmp_path):
     cli = Cli(broker, tmp_path)
 
