@@ -104,7 +104,8 @@ export type DeliveryState =
   | 'paused'
 /**
  * An import creates what is `missing`, and updates what is `changed`. It leaves alone an object with
- * a `conflict`, which cannot be changed, and an `extra` one, which only the broker has.
+ * a `conflict`, which cannot be changed. Only `prune=true` deletes an `extra` one, which only the
+ * broker has.
  */
 export type DifferenceKind = 'missing' | 'changed' | 'conflict' | 'extra'
 export type EncryptionState = 'plain' | 'encrypting' | 'encrypted' | 're-encrypting' | 'decrypting' | 'unreachable'
@@ -240,7 +241,14 @@ export type OldClientRole =
   /** A producer whose destination the old broker does not report. */
   | 'publisher'
 export type NodeClusterRole = 'leader' | 'standby' | 'replica' | 'joining'
-export type PermissionRule = 'none' | 'permission' | 'topic_permission'
+export type PermissionRule =
+  | 'none'
+  | 'permission'
+  | 'topic_permission'
+  /** The user or the client ID is blocked. */
+  | 'block'
+  /** Only the broker publishes to the topic. */
+  | 'reserved_topic'
 /** How SQL is evaluated. */
 export type QuerySemantics =
   /** Flink's result, or an error. */
@@ -294,6 +302,7 @@ export type SearchKind =
   | 'access_key'
   | 'vhost'
   | 'policy'
+  | 'trash'
 export type ShovelRemaining = 'unlimited' | number
 export type TraceEnd = 'count' | 'time' | 'stopped' | 'not_leader' | 'not_allowed'
 /** One line of a trace, which is sent as `application/x-ndjson`. */
@@ -493,6 +502,11 @@ export interface AuditLogStatus {
   pending: number
   retention_seconds: number
 }
+/** The AWS account that stands for a virtual host. */
+export interface AwsAccount {
+  /** 12 digits. */
+  id: string
+}
 export interface Backlog {
   /** Whether it moves during the pause. */
   first: boolean
@@ -648,7 +662,7 @@ export interface BridgeStatus {
   dest_uri?: string | null
   /** A description of the source; absent if the definition is invalid. */
   from?: string | null
-  /** Only while a Lambda function keeps failing. */
+  /** Only while a Lambda function or an HTTP API keeps failing. */
   function_failure?: FunctionFailure | null
   /** Messages taken from the source and not yet settled. */
   in_flight: number
@@ -719,6 +733,7 @@ export interface BridgeTestResult {
   destination: BridgeEndTest
   /** The first message of a local source in the destination's format, or `not_sent` with a reason. */
   message: unknown
+  /** Whether both ends have passed, and the first message would not be dead-lettered. */
   ok: boolean
   source: BridgeEndTest
 }
@@ -978,6 +993,13 @@ export interface Connection {
   ssl_protocol: string | null
   /** `opening` or `running`. */
   state: string
+  /**
+   * Bytes received and sent per second. Like the rates that it sums, it is measured between
+   * requests, so it is 0 in the first response.
+   *
+   * @default 0
+   */
+  throughput: number
   /** The heartbeat timeout in seconds. */
   timeout?: number | null
   /** `network`, or `direct` within the broker. */
@@ -1106,6 +1128,17 @@ export interface CurrentUser {
   is_internal_user: boolean
   name: string
   tags: string[]
+  /** Where a policymaker who is not an administrator manages application users. */
+  teams?: OwnTeam[]
+}
+/** A virtual host, with the widest patterns that the user can grant in it. */
+export interface OwnTeam {
+  configure: string
+  read: string
+  /** How the names of new users must begin. */
+  user_prefix: string
+  vhost: string
+  write: string
 }
 /** A data key, and the files that it encrypts. */
 export interface DataKeyUsage {
@@ -1374,13 +1407,13 @@ export interface DeliveryCounts {
   delivered: number
   /** Their bytes. */
   delivered_bytes: number
-  /** Objects written and requests sent. */
+  /** Objects written and requests that succeeded. */
   deliveries: number
   /** Records that a processor dropped. */
   dropped: number
   /** Records written to the error output instead of the destination. */
   error_records: number
-  /** Attempts that failed. */
+  /** Attempts that failed, whether or not they were repeated. */
   failed_attempts: number
   /** Records that retention removed before they were delivered, and `unrecoverable` ones. */
   lost: number
@@ -1458,7 +1491,7 @@ export interface DeliveryStreamStatus {
   lag_bytes: number
   /** The size at which direct puts are throttled; `None` with a data stream as the source. */
   lag_bytes_max: number | null
-  /** When the last delivery was completed. */
+  /** When the destination last accepted a record. */
   last_delivery_at: number | null
   /** The last error, even if deliveries have succeeded since. */
   last_error: string | null
@@ -1921,7 +1954,7 @@ export interface FlowNode {
   /** The protocol at a bridge's other end; null if that end is local. */
   remote?: string | null
   selected: boolean
-  /** The state of a bridge or delivery stream. */
+  /** The state of a bridge or delivery stream, or `paused` for a paused queue. */
   state?: string | null
   stream_messages?: number | null
   /** The ID of its only SNS subscription. */
@@ -2059,8 +2092,16 @@ export interface ImportPreview {
   conversions: ImportConversion[]
   differences: Difference[]
   effects: PolicyEffects
+  /**
+   * The objects that only the broker has, and that are no differences because they are never pruned.
+   *
+   * @default []
+   */
+  kept: KeptObject[]
   /** What the import would skip. The broker can refuse more, for example at a limit. */
   left_out: LeftOut[]
+  /** Only with `prune=true`. */
+  pruning?: Pruning | null
   /** The users whose password it would remove. */
   removed_passwords: string[]
   /** Whether it would leave no local administrator with a password. */
@@ -2113,6 +2154,15 @@ export interface QueueEffect {
   stops_dead_lettering: string[]
   vhost: string
 }
+/** An object that only the broker has, and that is never pruned. */
+export interface KeptObject {
+  /** The fields that identify the object. */
+  object: Record<string, unknown>
+  /** Why, for people. */
+  reason: string
+  /** The section of the document, such as `queues`. */
+  section: string
+}
 /** A section, object or field of a document that was not imported. */
 export interface LeftOut {
   /** What to do about it. */
@@ -2126,6 +2176,31 @@ export interface LeftOut {
   reason: string
   /** The section of the document, such as `queues`. */
   section: string
+}
+/** What an import with `prune=true` would delete. */
+export interface Pruning {
+  deleted: PrunedObject[]
+  /** Stands for exactly these deletions. The import needs it as `preview-id`. */
+  id: string
+  /** The messages in the trash of queues that the import would create again. */
+  in_trash: TrashedMessages[]
+  /** Why the import would be refused as a whole; empty if it would not. */
+  obstacles: string[]
+}
+export interface PrunedObject {
+  /** The messages that it holds now. */
+  messages: number
+  /** The fields that identify the object. */
+  object: Record<string, unknown>
+  /** The section of the document, such as `queues`. */
+  section: string
+}
+export interface TrashedMessages {
+  /** The ID of the item of the trash. */
+  item: number
+  messages: number
+  queue: string
+  vhost: string
 }
 /** The response to an import or an undo that has skipped something. */
 export interface ImportReport {
@@ -2325,6 +2400,13 @@ export interface KinesisRecordId {
 export interface Listener {
   ip_address: string
   node: string
+  port: number
+  /** As RabbitMQ names it, such as `amqp` or `amqp/ssl`. */
+  protocol: string
+  tls: boolean
+}
+/** A port at which the responding node accepts connections. */
+export interface ListenerPort {
   port: number
   /** As RabbitMQ names it, such as `amqp` or `amqp/ssl`. */
   protocol: string
@@ -3180,7 +3262,7 @@ export interface PutTopic {
    */
   tags?: Record<string, string | null>
 }
-/** RabbitMQ's fields, and `loopback_only`. */
+/** RabbitMQ's fields, and some of our own. */
 export interface PutUser {
   /** Of `password_hash`, such as `rabbit_password_hashing_sha256`. */
   hashing_algorithm?: string | null
@@ -3196,10 +3278,36 @@ export interface PutUser {
   /** Instead of `password`; empty for a user without one. */
   password_hash?: string | null
   /**
+   * Permissions to set, by virtual host. If one is refused, the user is not stored either. Not
+   * used in definitions.
+   */
+  permissions?: Record<string, SetPermission>
+  /**
    * management, policymaker, monitoring, administrator or sql-worker. If absent, the user keeps
    * its tags.
    */
   tags?: TagList | null
+  /** The virtual host whose policymakers manage this user; empty for none. Unchanged if absent. */
+  team?: string | null
+  /** Replaces the limits that its team has set. From a policymaker, `limits` means the same. */
+  team_limits?: Record<string, unknown> | null
+}
+export interface SetPermission {
+  /** A regular expression for the queues and exchanges that the user may declare and delete. */
+  configure: string
+  /**
+   * MQTT topic filters that the user may publish to, with the variables `{username}` and
+   * `{client_id}`. To replace filters with patterns that allow all topics, send an empty list.
+   */
+  publish?: string[] | null
+  /** A regular expression for the names that the user may consume or bind from. */
+  read: string
+  /** MQTT topic filters that the user may subscribe to, in the same form. */
+  subscribe?: string[] | null
+  /** The exchange of the filters; defaults to the setting `mqtt.exchange`. */
+  topic_exchange?: string | null
+  /** A regular expression for the names that the user may publish or bind to. */
+  write: string
 }
 /** A property that is absent or null is unchanged. */
 export interface PutVhost {
@@ -3806,23 +3914,6 @@ export interface SetParameter {
   /** Any JSON; for the component `shovel`, the definition of a bridge. */
   value: unknown
 }
-export interface SetPermission {
-  /** A regular expression for the queues and exchanges that the user may declare and delete. */
-  configure: string
-  /**
-   * MQTT topic filters that the user may publish to, with the variables `{username}` and
-   * `{client_id}`. To replace filters with patterns that allow all topics, send an empty list.
-   */
-  publish?: string[] | null
-  /** A regular expression for the names that the user may consume or bind from. */
-  read: string
-  /** MQTT topic filters that the user may subscribe to, in the same form. */
-  subscribe?: string[] | null
-  /** The exchange of the filters; defaults to the setting `mqtt.exchange`. */
-  topic_exchange?: string | null
-  /** A regular expression for the names that the user may publish or bind to. */
-  write: string
-}
 export interface SetSessionOwner {
   /** A user, or a device as `TEMPLATE/NAME`. */
   user: string
@@ -3854,6 +3945,10 @@ export interface SetTopicPermission {
 export interface SetUserTags {
   /** All tags of the user. */
   tags: string[]
+}
+export interface SetUserTeam {
+  /** The virtual host whose policymakers manage the user; empty for none. */
+  team: string
 }
 /** A bridge with the fields and states that RabbitMQ's tools know. */
 export interface ShovelStatus {
@@ -4576,19 +4671,29 @@ export interface UpdateSubscription {
   attributes: Record<string, unknown>
 }
 export interface User {
+  /** For a policymaker, instead of `password_hash`. */
+  has_password?: boolean | null
   hashing_algorithm: string
+  /** The limits that an administrator has set. */
   limits: Record<string, unknown>
   /** The user may log in only from the broker's machine. */
   loopback_only: boolean
   name: string
-  /** Empty for a user without a password. */
+  /** Empty for a user without a password, and unless an administrator asks. */
   password_hash: string
   tags: string[]
+  /** The virtual host whose policymakers manage this user. */
+  team?: string | null
+  /** The limits that they have set. The lower of the two applies. */
+  team_limits?: Record<string, unknown>
   /** With `with_vhosts=true`: the virtual hosts in which the user has permissions. */
   vhosts?: string[] | null
 }
 export interface UserLimits {
+  /** The names of those whose value its team has set. */
+  set_by_team?: string[]
   user: string
+  /** The limits that apply. */
   value: Record<string, unknown>
 }
 export interface Vhost {
@@ -4620,8 +4725,20 @@ export interface VhostMetadata {
   tags: string[]
 }
 export interface VhostLimits {
+  /** With `with_usage=true`. */
+  usage?: VhostUsage | null
   value: Record<string, unknown>
   vhost: string
+}
+/** What counts towards the limits of a virtual host. */
+export interface VhostUsage {
+  /** The size of its messages, including those in the trash. */
+  bytes: number
+  connections: number
+  /** Whether `max-bytes` is reached. */
+  publishers_refused: boolean
+  queues: number
+  trash_bytes: number
 }
 export interface XaConsumed {
   messages: number
