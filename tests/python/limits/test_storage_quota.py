@@ -58,7 +58,7 @@ def metrics(broker):
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    with Broker(tmp_path_factory.mktemp("quota")) as started:
+    with Broker(tmp_path_factory.mktemp("quota"), {"listeners.stream": "127.0.0.1:0"}) as started:
         ask(started, "PUT", "vhosts/other", {})
         ask(started, "PUT", "permissions/other/guest", dict.fromkeys(["configure", "write", "read"], ".*"))
         yield started
