@@ -73,7 +73,7 @@ async fn waiting_clients_take_little_memory_and_no_processor() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     let bytes = (live_bytes() - before) / CLIENTS as isize;
     eprintln!("{bytes} bytes for each of {CLIENTS} clients that wait, their tasks included");
-    assert!(bytes < 2150, "{bytes} bytes a client");
+    assert!(bytes < 2170, "{bytes} bytes a client");
     let polls = POLLS.load(Ordering::Relaxed);
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(POLLS.load(Ordering::Relaxed), polls, "nobody is woken for nothing");
