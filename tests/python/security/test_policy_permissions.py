@@ -96,8 +96,10 @@ def test_an_allowed_policy_applies_to_later_queues(broker):
 
 def test_other_routes_need_an_administrator(broker):
     policy = {"vhost": "/", "name": "i", "pattern": "^payroll$", "definition": {DLX: "shop.dead"}}
-    for path in "definitions", "definitions/%2F":
-        assert ask(broker, "POST", path, {"policies": [policy]}, "shop:secret").status == 403
+    assert ask(broker, "POST", "definitions", {"policies": [policy]}, "shop:secret").status == 403
+    own = ask(broker, "POST", "definitions/%2F", {"policies": [policy]}, "shop:secret")
+    assert "refused for user 'shop'" in own.json["left_out"][0]["reason"]
+    assert ask(broker, "GET", "policies/%2F/i").status == 404
     assert ask(broker, "PUT", "operator-policies/%2F/i", policy, "shop:secret").status in (400, 403)
     # As in RabbitMQ, an administrator needs no permissions for it.
     api(broker, "PUT", "users/root", {"password": "secret", "tags": "administrator"})

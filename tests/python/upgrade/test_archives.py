@@ -27,7 +27,7 @@ IDENTITY = ("vhost", "component", "name", "user", "source", "destination", "rout
 
 
 def export(deployment):
-    return deployment.site.api("GET", "definitions?secrets=true")
+    return deployment.site.api("GET", "definitions?secrets=true&sessions=true")
 
 
 def objects(document):
