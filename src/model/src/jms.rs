@@ -38,6 +38,9 @@ pub const USER: &str = "JMSXUserID";
 /// The queue argument with the topics of a subscription.
 pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 
+/// The argument of the bindings that a virtual topic's queue gets from its name or its policy.
+pub const VIRTUAL_TOPIC: &str = "x-virtual-topic";
+
 /// The argument that the broker gives a consumer, or the declaration of a queue, if its user may not
 /// read the queue's virtual topic.
 pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use isthmus_broker::topology::{Removed, is_service_queue};
 use isthmus_broker::{Policies, Topology};
 use isthmus_model::binding::MARK;
+use isthmus_model::jms::VIRTUAL_TOPIC;
 use isthmus_model::{
     BindingDef, Creator, Destination, ExchangeKind, IdMap, QueueId, SettingKey, Table,
     TopologyChange, TopologyObject,
@@ -21,9 +22,6 @@ use super::{Import, State, Target};
 use crate::left_out::refused;
 use crate::plan::Change;
 use crate::{LeftOut, RESERVED_PREFIX};
-
-/// The argument of the bindings that a queue gets from its name or its policy.
-const VIRTUAL_TOPIC: &str = "x-virtual-topic";
 
 /// Returns the document's bindings that lack an end.
 pub(super) fn keep_used(

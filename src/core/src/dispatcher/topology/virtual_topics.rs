@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::jms::VIRTUAL_TOPIC;
 use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
@@ -17,8 +18,7 @@ use crate::dispatcher::queues::Queue;
 use crate::policy::{VirtualTopics, durable_queue};
 use crate::topology::{Declared, TopicScope};
 
-/// The argument of the bindings that the broker makes, and its values.
-const BOUND_BY: &str = "x-virtual-topic";
+/// The values of the argument [`VIRTUAL_TOPIC`].
 const BY_NAME: &str = "by-name";
 const BY_POLICY: &str = "by-policy";
 
@@ -27,7 +27,7 @@ fn binding(queue: &Arc<str>, topic: &str, by: &str) -> BindingDef {
         source: TOPIC_EXCHANGE.into(),
         destination: Destination::Queue(Arc::clone(queue)),
         routing_key: binding_key(topic).into(),
-        arguments: Table(vec![(BOUND_BY.to_owned(), Value::String(by.to_owned()))]),
+        arguments: Table(vec![(VIRTUAL_TOPIC.to_owned(), Value::String(by.to_owned()))]),
     }
 }
 
@@ -88,7 +88,7 @@ impl Catalog {
     fn bound_by(&self, vhost: &str, queue: &Arc<str>, by: &str) -> Vec<BindingDef> {
         let all = self.topology.bindings_to(vhost, &Destination::Queue(Arc::clone(queue)));
         let is_own =
-            |b: &&BindingDef| b.arguments.get(BOUND_BY).and_then(Value::as_str) == Some(by);
+            |b: &&BindingDef| b.arguments.get(VIRTUAL_TOPIC).and_then(Value::as_str) == Some(by);
         all.into_iter().flatten().filter(is_own).cloned().collect()
     }
 
@@ -141,7 +141,7 @@ impl TopologyEditor<'_> {
         let Some(topic) = virtual_topic(queue) else { return };
         let own = binding(queue, topic, BY_NAME);
         if (&own.source, &own.routing_key) == (&def.source, &def.routing_key)
-            && def.arguments.get(BOUND_BY) != own.arguments.get(BOUND_BY)
+            && def.arguments.get(VIRTUAL_TOPIC) != own.arguments.get(VIRTUAL_TOPIC)
         {
             self.remove_binding(vhost, own);
         }

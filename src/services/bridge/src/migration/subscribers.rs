@@ -10,6 +10,7 @@ use isthmus_api::migrations::OldSubscription;
 use isthmus_broker::policy::{CopiedQueues, TopicMoves};
 use isthmus_contract::jms::{Setup, Step, SubscriptionName, TOPIC_EXCHANGE};
 use isthmus_model::internal::{MQTT_SHARED_PREFIX, STOMP_SUBSCRIPTION_PREFIX};
+use isthmus_model::jms::VIRTUAL_TOPIC;
 use isthmus_model::{
     CommandError, Destination, JMS_SUBSCRIPTION_PREFIX, SettingKind, TopologyChange, Value,
 };
@@ -21,9 +22,6 @@ use crate::definition::{Definition, Input, JmsSource};
 use crate::manage::Action;
 use crate::stored::Key;
 use crate::supervisor::Bridges;
-
-/// The argument of the bindings of virtual topics' queues.
-const VIRTUAL_TOPIC: &str = "x-virtual-topic";
 
 /// The most shared subscriptions that a warning names.
 const NAMES_MAX: usize = 10;
