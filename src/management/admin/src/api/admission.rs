@@ -24,6 +24,10 @@ impl Caller {
             }
         }
         let admitted = api.broker()?.admit_request(&*self.user, &vhost, bytes as u64);
-        admitted.map_err(ApiError::RateLimited)
+        admitted.map_err(|wait| ApiError::RateLimited {
+            user: self.user.name().to_string(),
+            vhost: vhost.to_string(),
+            wait,
+        })
     }
 }

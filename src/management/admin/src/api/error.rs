@@ -46,9 +46,12 @@ pub enum ApiError {
     /// The virtual host takes no more messages.
     #[error("{}", isthmus_model::QUOTA_REACHED)]
     QuotaReached,
-    /// A publish exceeds a rate limit; the client must wait this long.
-    #[error("the publish rate limit of the user or virtual host is reached; try again later")]
-    RateLimited(Duration),
+    /// A publish exceeds a rate limit.
+    #[error(
+        "user '{user}' has exceeded a publish rate limit in vhost '{vhost}'; retry after the time \
+         in Retry-After, or see the limits with `isthmus limits list`"
+    )]
+    RateLimited { user: String, vhost: String, wait: Duration },
     /// Too many logins are waiting.
     #[error("too many logins are waiting to be verified; try again in a moment")]
     Crowded,
@@ -120,7 +123,7 @@ impl IntoResponse for ApiError {
             ApiError::Query(QueryError::Void) => (StatusCode::GONE, "gone"),
             ApiError::QuotaReached => (StatusCode::INSUFFICIENT_STORAGE, "insufficient_storage"),
             ApiError::TooManyFailures(_)
-            | ApiError::RateLimited(_)
+            | ApiError::RateLimited { .. }
             | ApiError::Query(QueryError::Busy(_)) => {
                 (StatusCode::TOO_MANY_REQUESTS, "too_many_requests")
             }
@@ -156,7 +159,7 @@ impl IntoResponse for ApiError {
         let retry_after = match self {
             ApiError::Crowded | ApiError::Broker(CommandError::Unavailable(_)) => Some(1),
             ApiError::TooManyFailures(wait) => Some(wait.as_secs() + 1),
-            ApiError::RateLimited(wait) => Some(wait.as_secs_f64().ceil() as u64),
+            ApiError::RateLimited { wait, .. } => Some(wait.as_secs_f64().ceil() as u64),
             _ => None,
         };
         if let Some(seconds) = retry_after {

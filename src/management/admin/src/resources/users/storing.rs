@@ -148,7 +148,11 @@ async fn prepare_name(
     }
     if adopts {
         let by = caller.user.name();
-        tracing::info!(?by, user = name, "a new user adopts what is stored under its name");
+        tracing::info!(
+            ?by,
+            user = name,
+            "the new user takes over the sessions and subscriptions of a deleted user with this name"
+        );
         return Ok(());
     }
     match api.definitions()?.release_user_name(name).await.map_err(ApiError::from) {
