@@ -196,6 +196,18 @@ def test_a_token_is_shared_and_renewed_and_messages_wait_for_the_login(near, nam
         near.wait(name, forwarded=60, rejected=0)
 
 
+def test_the_path_of_a_webhook_is_never_shown(near, name):
+    near.fill(name, numbers(1))
+    with Partner(lambda it: (400, {}, it.path.encode())) as partner:
+        keys = to(partner, "/hooks/marmalade", src_queue=name)
+        tested = near.api("POST", f"bridges/%2F/{name}/test", {"value": spelt(keys)})
+        near.bridge(name, **keys)
+        [dead] = near.take(f"bridge.{name}.dead-letters", 1)
+    assert [request.path for request in partner.requests] == ["/hooks/marmalade"]
+    paths = ["bridges", "shovels", "parameters", "definitions", "activity", "findings"]
+    assert "marmalade" not in str([tested, dead.headers, near.log(), *(near.api("GET", path) for path in paths)])
+
+
 def test_secrets_are_sent_but_never_shown(near, name):
     near.fill(name, numbers(1))
     secrets = ["url-password", "query-key", "header-key", "T0A1B2C3D"]

@@ -40,8 +40,29 @@ const API_URIS: [&str; 2] = ["dest-uri", "dest-oauth-token-uri"];
 enum Target {
     /// Its query has options, of which only the password of a TLS key is secret.
     Broker,
-    /// It can expect its key in a parameter of any name, or in the path, as webhooks do.
+    /// It has a login, but can also expect a key in a parameter of any name, or in the path.
     Api,
+    /// It has no other login, so any part of its path may be the secret.
+    Webhook,
+}
+
+impl Target {
+    /// That of `uri`, which is in the field `field` of `keys`.
+    fn of(uri: &str, field: &str, keys: &Table) -> Target {
+        let text = |key| keys.get(key).and_then(Value::as_str).unwrap_or_default();
+        if !API_URIS.contains(&field) || text("dest-protocol") != "http" {
+            return Target::Broker;
+        }
+        let is_login = |(name, _): &(String, Value)| {
+            let name = name.to_ascii_lowercase();
+            name == "authorization" || name.ends_with("api-key") || name.ends_with("api_key")
+        };
+        let has_login = login(uri).1.is_some()
+            || uri.contains("${secret.")
+            || ["dest-oauth-token-uri", "dest-cert-file"].iter().any(|key| !text(key).is_empty())
+            || matches!(keys.get(HTTP_HEADERS), Some(Value::Map(all)) if all.0.iter().any(is_login));
+        if has_login { Target::Api } else { Target::Webhook }
+    }
 }
 
 /// A password or a key in a definition.
@@ -110,7 +131,12 @@ fn passwords(uri: &str, target: Target) -> Vec<(String, Range<usize>)> {
     let (address, query) = uri[host..].split_once('?').unwrap_or((&uri[host..], ""));
     let mut at = host;
     for (number, segment) in address.split('/').enumerate() {
-        if target == Target::Api && number > 0 && !is_ordinary_segment(segment) {
+        let is_hidden = match target {
+            Target::Broker => false,
+            Target::Api => !is_ordinary_segment(segment),
+            Target::Webhook => !fixed_text(segment).is_empty(),
+        };
+        if is_hidden && number > 0 {
             all.push((format!("segment {number}"), at..at + segment.len()));
         }
         at += segment.len() + 1;
@@ -119,7 +145,7 @@ fn passwords(uri: &str, target: Target) -> Vec<(String, Range<usize>)> {
         let (name, text) = option.split_once('=').unwrap_or(("", option));
         let is_hidden = match target {
             Target::Broker => name == "password",
-            Target::Api => !fixed_text(text).is_empty(),
+            Target::Api | Target::Webhook => !fixed_text(text).is_empty(),
         };
         at += option.len();
         if is_hidden {
@@ -145,7 +171,7 @@ fn with_passwords(
     result + &uri[end..]
 }
 
-/// The URL of an HTTP destination as it may be shown.
+/// The URL of an SNS subscription without its password, query values and tokens.
 pub fn masked_api_url(url: &str) -> String {
     with_passwords(url, Target::Api, |_, _| MASK.to_owned())
 }
@@ -219,9 +245,7 @@ fn replaced_in(value: &Value, field: &str, keys: &Table, replace: Replace<'_>) -
             Value::List(items.iter().map(|it| replaced_in(it, field, keys, replace)).collect())
         }
         Value::String(uri) if has_uri => {
-            let is_api = API_URIS.contains(&field)
-                && keys.get("dest-protocol").and_then(Value::as_str) == Some("http");
-            let target = if is_api { Target::Api } else { Target::Broker };
+            let target = Target::of(uri, field, keys);
             Value::String(with_passwords(uri, target, |place, text| {
                 let recipients = vec![format!("{place} {}", server_of(uri, target))];
                 replace(Secret { field, text, recipients })
@@ -328,7 +352,17 @@ mod tests {
     }
 
     fn api_at(url: &str) -> Value {
-        definition(&[("dest-protocol", "http"), ("dest-uri", &format!("https://host{url}"))])
+        let url = format!("https://host{url}");
+        definition(&[("dest-protocol", "http"), ("dest-uri", &url), ("dest-cert-file", "a.pem")])
+    }
+
+    #[test]
+    fn the_path_of_a_webhook_shows_only_variables() {
+        let at = |url| definition(&[("dest-protocol", "http"), ("dest-uri", url)]);
+        let plain = at("https://host/in/word/${header.a}/");
+        let hidden = at("https://host/********/********/${header.a}/");
+        assert_eq!(masked(&plain), hidden);
+        assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
     }
 
     #[test]

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::VIRTUAL_TOPIC;
-use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
+use isthmus_model::jms::{
+    TOPIC_EXCHANGE, TOPIC_REFUSED, VIRTUAL_TOPIC, binding_key, is_pattern, virtual_topic,
+};
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
     TopologyChange, Value, attributes,

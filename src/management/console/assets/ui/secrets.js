@@ -35,21 +35,29 @@ const uriWithoutSecrets = (uri) => uri
 /** A word or a short number, by the broker's rule. @param {string} word */
 const isOrdinary = (word) => word.length <= 4 || /^(?!(.*[A-Z]){3})[A-Za-z]{1,15}\d?$/.test(word)
 
-/** An API can expect its key in any parameter, or in the path. @param {string} url */
-function apiUrlWithoutSecrets(url) {
+/** Without one, any part of the path may be the secret. @param {string} url @param {Record<string, any>} keys */
+const hasLogin = (url, keys) => LOGIN.test(url) || url.includes('${secret.')
+  || Boolean(keys['dest-oauth-token-uri'] || keys['dest-cert-file'])
+  || Object.keys(keys['dest-headers'] ?? {}).some((name) => /^authorization$|api[-_]key$/i.test(name))
+
+/** An API can expect its key in any parameter, or in the path. @param {string} url @param {boolean} showsWords */
+function apiUrlWithoutSecrets(url, showsWords) {
   const [, server, path, query] = /^((?:[^/]*\/\/)?[^/?]*)([^?]*)(.*)$/s.exec(uriWithoutSecrets(url)) ?? []
+  const isShown = (/** @type {string} */ text) => !text || showsWords && text.split(/[-_.:]/).every(isOrdinary)
   return server
-    + path.replace(/[^/]+/g, (segment) => fixedText(segment).split(/[-_.:]/).every(isOrdinary) ? segment : MASK)
+    + path.replace(/[^/]+/g, (segment) => isShown(fixedText(segment)) ? segment : MASK)
     + query.replace(/([?&](?:[^=&]*=)?)([^&]*)/g, (whole, name, value) => fixedText(value) ? name + MASK : whole)
 }
 
-/** @param {[string, unknown]} entry */
-const apiKeyWithoutSecrets = ([key, value]) =>
-  [key, /^dest-(oauth-token-)?uri$/.test(key) && typeof value === 'string' ? apiUrlWithoutSecrets(value) : value]
+/** @param {Record<string, any>} keys */
+const apiWithoutSecrets = (keys) => Object.fromEntries(Object.entries(keys).map(([key, value]) => {
+  const isUrl = /^dest-(oauth-token-)?uri$/.test(key) && typeof value === 'string'
+  return [key, isUrl ? apiUrlWithoutSecrets(value, hasLogin(value, keys)) : value]
+}))
 
 /** @param {string} key @param {any} value */
 function replacer(key, value) {
-  if (value?.['dest-protocol'] === 'http') return Object.fromEntries(Object.entries(value).map(apiKeyWithoutSecrets))
+  if (value?.['dest-protocol'] === 'http') return apiWithoutSecrets(value)
   if (/(uri|endpoint|^from|^management)$/.test(key)) {
     const each = (/** @type {unknown} */ uri) => typeof uri === 'string' ? uriWithoutSecrets(uri) : uri
     return Array.isArray(value) ? value.map(each) : each(value)

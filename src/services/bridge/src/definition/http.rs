@@ -21,6 +21,9 @@ const TOKEN_URI: &str = "dest-oauth-token-uri";
 const STATUSES: &str = "dest-dead-letter-statuses";
 const ALLOW_HTTP: &str = "dest-allow-http";
 
+/// The keys that decide what is secret in the URLs and the headers.
+const WITH_SECRETS: [&str; 5] = ["dest-protocol", URI, TOKEN_URI, HEADERS, "dest-cert-file"];
+
 const HEADERS_MAX: usize = 64;
 
 /// Variables and secrets in one text. Each may copy a long value.
@@ -139,21 +142,25 @@ pub(crate) fn has_dot_segment(path: &str) -> bool {
     decoded.split(|byte| b"/\\".contains(byte)).any(|segment| matches!(segment, b"." | b".."))
 }
 
+/// The origin of a URL, and its path and query, which begin with a slash.
+fn split_url(text: &str) -> (&str, String) {
+    let start = text.find("://").map_or(0, |at| at + 3);
+    let end = text[start..].find(['/', '?']).map_or(text.len(), |at| start + at);
+    let (origin, target) = text.split_at(end);
+    (origin, format!("/{}", target.strip_prefix('/').unwrap_or(target)))
+}
+
 impl Url {
     /// Errors never quote the text, which may hold a password.
-    fn parse(text: &str) -> Result<Url, String> {
-        let start = text.find("://").map_or(0, |at| at + 3);
-        let end = text[start..].find(['/', '?']).map_or(text.len(), |at| start + at);
-        let (origin, target) = text.split_at(end);
+    fn parse(text: &str, masked: &str) -> Result<Url, String> {
+        let (origin, target) = split_url(text);
         if origin.replace("${secret.", "").contains("${") {
             return Err("a message must not choose the scheme, login, host or port; \
                         use variables only after the '/' that follows the host"
                 .to_owned());
         }
         let server = Uri::parse_remote(origin, HTTP)?;
-        let slash = if target.starts_with('/') { "" } else { "/" };
-        let written = format!("{slash}{target}");
-        let target = parts(&written)?;
+        let target = parts(&target)?;
         let example = example(&target);
         let is_allowed = |c: char| c.is_ascii_graphic() && !"#@\\".contains(c);
         if !example.chars().all(is_allowed) || example.parse::<PathAndQuery>().is_err() {
@@ -164,13 +171,16 @@ impl Url {
         if has_dot_segment(example.split('?').next().unwrap_or_default()) {
             return Err("its path must not have the segments '.' and '..'".to_owned());
         }
-        let masked = secrets::masked_api_url(&(server.origin() + &written));
-        let masked_target = parts(masked.strip_prefix(&server.origin()).unwrap_or("/"))?;
-        Ok(Url { server, target, masked_target })
+        Ok(Url { server, target, masked_target: parts(&split_url(masked).1)? })
     }
 
     fn read(keys: &Keys<'_>, key: &str) -> Result<Option<Url>, String> {
-        let (url, allows_http) = (keys.parsed(key, Url::parse)?, keys.flag(ALLOW_HTTP)?);
+        let Value::Map(masked) = secrets::masked(&keys.only(&WITH_SECRETS)) else {
+            unreachable!("a map stays a map")
+        };
+        let masked = masked.get(key).and_then(Value::as_str).unwrap_or_default();
+        let url = keys.parsed(key, |text| Url::parse(text, masked))?;
+        let allows_http = keys.flag(ALLOW_HTTP)?;
         match url.as_ref().map(|url| &url.server) {
             Some(server) if !server.tls && !is_loopback(&server.host) && !allows_http => {
                 let (origin, allow) = (server.origin(), keys.spelt(ALLOW_HTTP));
@@ -345,7 +355,7 @@ impl Api {
                 Input::Local(..) if is_ordered => 10_000,
                 _ => (2 * processing.concurrency as u16).max(1_000),
             },
-            written_secrets: keys.secrets(&["dest-protocol", URI, TOKEN_URI, HEADERS]),
+            written_secrets: secrets::texts(&keys.only(&WITH_SECRETS)),
         };
         let has_header = api.headers.iter().any(|header| header.name == AUTHORIZATION);
         let logins = [has_header, api.url.server.user.is_some(), api.oauth.is_some()];

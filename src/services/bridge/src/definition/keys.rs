@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use isthmus_broker::secrets;
 use isthmus_links::is_unset;
 use isthmus_model::{Table, Value};
 
@@ -76,10 +75,10 @@ impl<'t> Keys<'t> {
         self.get(key).is_some_and(|value| !is_unset(value))
     }
 
-    /// The secrets that are written in the values of `keys`.
-    pub(super) fn secrets(&self, keys: &[&str]) -> Vec<String> {
+    /// A definition with only `keys`.
+    pub(super) fn only(&self, keys: &[&str]) -> Value {
         let entry = |key: &&str| Some((key.to_string(), self.get(key)?.clone()));
-        secrets::texts(&Value::Map(Table(keys.iter().filter_map(entry).collect())))
+        Value::Map(Table(keys.iter().filter_map(entry).collect()))
     }
 
     /// A string.
