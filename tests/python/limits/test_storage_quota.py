@@ -226,6 +226,17 @@ def test_a_bridge_holds_its_messages(broker, channel):
     ask(broker, "DELETE", "parameters/shovel/other/in")
 
 
+def test_a_bridge_between_two_queues_drains_its_full_host(broker, channel):
+    limit(broker, QUOTA)
+    count = fill(channel, "q")
+    channel.queue_declare("next", durable=True)
+    ends = {"src-uri": "amqp://", "src-queue": "q", "dest-uri": "amqp://", "dest-queue": "next"}
+    assert ask(broker, "PUT", "parameters/shovel/%2F/on", {"value": ends}).status == 201
+    eventually(lambda: message_count(channel, "next") == count)
+    ask(broker, "DELETE", "parameters/shovel/%2F/on")
+    channel.queue_delete("next")
+
+
 @pytest.mark.parametrize("of", [LIMITS, "user-limits/guest"])
 def test_rate_limits_apply_to_every_route_that_publishes(broker, channel, of):
     ask(broker, "PUT", "topics/%2F/t", {})

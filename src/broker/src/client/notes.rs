@@ -51,7 +51,7 @@ impl Client {
 
     /// As [`Client::publish`], in a bridge's session. Each note is about one record of `batch`: it is
     /// stored in the same log entry, unless that message is refused. A refused message reaches no
-    /// queue at all. Calls must not overlap.
+    /// queue at all. Calls must not overlap. The caller decides whether the storage quota applies.
     ///
     /// # Errors
     /// As [`Client::publish`]. Open another client then.
@@ -60,7 +60,7 @@ impl Client {
         batch: Arc<Batch>,
         notes: Vec<(u32, Note)>,
     ) -> Result<Vec<PublishException>, CommandError> {
-        self.0.wait_to_publish(&batch).await?;
+        self.0.wait_while(&batch, |shortage| shortage.without_quota().is_any()).await?;
         let (bytes, transaction) = (batch.chunk.len() as u64, Some(TRANSACTION));
         let command =
             |token| Command::Publish(Publish { token, batch, transaction, independent: true });

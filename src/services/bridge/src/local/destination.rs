@@ -22,7 +22,7 @@ use super::recipients::Recipients;
 use super::{change, ensure_queue, super_stream};
 use crate::amqp091::head;
 use crate::context::Context;
-use crate::definition::{Place, Queue};
+use crate::definition::{Input, Place, Queue};
 use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
@@ -238,12 +238,23 @@ fn note(id: Id, value: Option<Arc<[u8]>>) -> Note {
 }
 
 impl LocalDestination {
+    /// Whether each message leaves a queue of the same virtual host for one other queue. That needs no
+    /// more storage, and waiting for the quota could keep the host from ever getting below it.
+    fn only_relocates(&self) -> bool {
+        let Input::Local(place, from) = &self.cx.definition.input else { return false };
+        let source = (place.vhost.clone(), from.queue.name.clone());
+        self.has_queue
+            && place.vhost == self.vhost
+            && !self.cx.meter.streams.lock().contains(&source)
+    }
+
     async fn publish(
         &mut self,
         batch: &[Message],
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
-        let shortage = self.client.shortage();
+        let mut shortage = self.client.shortage();
+        shortage.quota = shortage.quota && !self.only_relocates();
         if shortage.is_persistent() {
             let text = format!("this broker is {}", shortage.reason());
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
