@@ -264,6 +264,20 @@ def test_users_and_virtual_hosts(tmp_path):
         assert sum(it["messages"] for it in other.trash()) == COUNT
 
 
+def test_files_that_only_administer_a_host_leave_its_contents_to_its_team(files, host):
+    user = f"owner-{host.name}"
+    host("PUT", f"users/{user}", {"password": "secret", "tags": ["policymaker"]})
+    host("PUT", f"permissions/{{vhost}}/{user}", EVERYTHING)
+    host("PUT", "queues/{vhost}/theirs", {"durable": True})
+    host("PUT", "policies/{vhost}/cap", {"pattern": ".", "definition": {"max-length": 5}})
+    files.apply(queues=[], policies=[], parameters=[parameter("vhost-limits", "limits", {"max-queues": 9})])
+    assert "a team manages" in files.kept()["theirs"] and files.names("policies") == ["cap"]
+    files.apply(queues=[], parameters=[])
+    assert (files.names("queues"), host("GET", "vhost-limits/{vhost}")) == (["theirs"], [])
+    files.apply(queues=[queue("ours")])
+    assert files.names("queues") == ["ours"]
+
+
 def test_a_team_manages_what_its_permissions_cover(host, tmp_path):
     user = f"lead-{host.name}"
     host("PUT", f"users/{user}", {"password": "secret", "tags": ["policymaker"]})

@@ -12,11 +12,19 @@ use crate::{Document, ImportOptions};
 pub(crate) struct Scope {
     /// `None` for all.
     vhosts: Option<HashSet<String>>,
+    /// Those in which it defines what a team could; `None` if the request has chosen them.
+    with_contents: Option<HashSet<String>>,
     sections: HashSet<&'static str>,
     /// The virtual host of all objects, whatever they say.
     pub(super) only: Option<String>,
     /// The user who imports.
     pub(super) user: Option<Arc<str>>,
+}
+
+/// Whether an object of `section` is something that a team defines in its virtual host.
+pub(super) fn is_content(section: &str, component: Option<&str>) -> bool {
+    !matches!(section, "permissions" | "topic_permissions" | "iam_users" | "iam_roles")
+        && !matches!(component, Some("vhost-limits" | "operator_policy"))
 }
 
 impl Scope {
@@ -38,12 +46,30 @@ impl Scope {
                 Some(HashSet::<&str>::from_iter(named).into_iter().map(str::to_owned).collect())
             }
         };
+        let contents = sections.iter().flat_map(|section| {
+            let entries = document.section(section).iter();
+            let entries = entries.filter(|entry| is_content(section, entry["component"].as_str()));
+            entries.filter_map(|entry| entry["vhost"].as_str())
+        });
+        let with_contents = (only.is_none() && !options.all_vhosts)
+            .then(|| HashSet::<&str>::from_iter(contents).into_iter().map(str::to_owned).collect());
         let user = options.user.as_ref().filter(|user| user.is_internal());
-        Scope { vhosts, sections, only, user: user.map(|user| Arc::clone(user.name())) }
+        Scope {
+            vhosts,
+            with_contents,
+            sections,
+            only,
+            user: user.map(|user| Arc::clone(user.name())),
+        }
     }
 
     pub(super) fn has_vhost(&self, name: &str) -> bool {
         self.vhosts.as_ref().is_none_or(|all| all.contains(name))
+    }
+
+    /// Whether it names the virtual host only to create it, to grant access or to limit it.
+    pub(super) fn only_administers(&self, name: &str) -> bool {
+        self.with_contents.as_ref().is_some_and(|all| !all.contains(name))
     }
 
     pub(super) fn has_section(&self, name: &str) -> bool {

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use isthmus_api::definitions::sections;
 use isthmus_api::previews::Difference;
 use isthmus_api::pruning::KeptObject;
-use isthmus_auth::GUEST;
+use isthmus_auth::{GUEST, User};
 use isthmus_model::block::BlockTarget;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
-    Creator, Destination, SettingKey, SettingKind, TopologyObject, VHOST_PROTECTED, Value,
+    Creator, Destination, SettingKey, SettingKind, TopologyObject, VHOST_PROTECTED, Value, users,
 };
 
 use super::routes::is_of_service;
+use super::scope::is_content;
 use super::{Deletion, Import, State, Target};
 use crate::AwsDefinitions;
 use crate::objects::parameter::{BRIDGE_COMPONENT, VALUE};
@@ -21,6 +22,7 @@ use crate::objects::vhost;
 
 const OF_CLIENT: &str = "a client or the broker created it";
 const OF_BROKER: &str = "the broker created it";
+const OF_TEAM: &str = "a team manages this virtual host, and the files define nothing in it";
 const UNKNOWN: &str = "it is older than release 0.6, and no import has named it";
 
 /// The key of a bridge that belongs to a move from another broker.
@@ -46,7 +48,7 @@ impl Selection {
         state: &State,
         aws: Option<&dyn AwsDefinitions>,
     ) -> Selection {
-        let mut selection = Selection::default();
+        let (mut selection, teams) = (Selection::default(), vhosts_of_teams(state));
         for Difference { section, object, .. } in extra {
             let section = sections().find(|it| *it == section && import.scope.has_section(it));
             let Some((section, target)) =
@@ -65,7 +67,16 @@ impl Selection {
                 other => selection.by_end.extend(end_of(other).map(|end| (end, at))),
             }
             selection.by_end.extend(parts_of(&deletion.target, state).map(|end| (end, at)));
-            let reason = why_never(&deletion, import, state, aws).map(str::to_owned);
+            let is_left_to_team = |vhost: &Arc<str>| {
+                let component = deletion.object.get("component").and_then(|it| it.as_str());
+                teams.contains(vhost)
+                    && import.scope.only_administers(vhost)
+                    && is_content(section, component)
+            };
+            let of_team =
+                || deletion.target.vhost().is_some_and(is_left_to_team).then_some(OF_TEAM);
+            let reason =
+                why_never(&deletion, import, state, aws).or_else(of_team).map(str::to_owned);
             selection.all.push((deletion, reason));
         }
         selection
@@ -153,6 +164,18 @@ impl Selection {
         }
         (deletions, kept)
     }
+}
+
+/// The virtual hosts with a policymaker who is not an administrator.
+fn vhosts_of_teams(state: &State) -> HashSet<Arc<str>> {
+    let is_team = |name: &str| {
+        let user = state.settings().get(&users::key(name)).and_then(|it| User::read(it).ok());
+        let has = |tag: &str| user.iter().flat_map(|user| &user.tags).any(|it| it == tag);
+        has("policymaker") && !has("administrator")
+    };
+    let permissions = state.settings().of_kind(SettingKind::Permission);
+    let of_teams = permissions.filter(|(key, _)| is_team(&key.name));
+    of_teams.map(|(key, _)| Arc::clone(&key.vhost)).collect()
 }
 
 fn end_of(target: &Target) -> Option<End> {
