@@ -51,7 +51,14 @@ pub enum ApiError {
         "user '{user}' has exceeded a publish rate limit in vhost '{vhost}'; retry after the time \
          in Retry-After, or see the limits with `isthmus limits list`"
     )]
-    RateLimited { user: String, vhost: String, wait: Duration },
+    RateLimited {
+        /// Who has published.
+        user: String,
+        /// Where.
+        vhost: String,
+        /// How long the client must wait.
+        wait: Duration,
+    },
     /// Too many logins are waiting.
     #[error("too many logins are waiting to be verified; try again in a moment")]
     Crowded,
