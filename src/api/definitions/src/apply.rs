@@ -15,7 +15,7 @@ use crate::{Definitions, Error, LeftOut, LeftOutCode, left_out};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
 /// of the log.
-const BATCH: usize = 100;
+const BATCH: usize = 32;
 
 /// Batches at the same time: while the log syncs one, the next is on its way.
 const BATCHES_IN_FLIGHT: usize = 3;

@@ -16,7 +16,7 @@ use crate::queue_attributes::queue_name;
 use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 
 /// Queues whose attributes are looked up in one turn of the broker.
-pub(crate) const SLICE: usize = 1_000;
+pub(crate) const SLICE: usize = 250;
 
 impl Definitions {
     /// Exports the whole broker, with sessions and password hashes, but without the secrets of links.

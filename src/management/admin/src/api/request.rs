@@ -10,12 +10,15 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use isthmus_api::migrations::cutover::SENDER_HEADER;
 use isthmus_broker::{Author, Client, Peer};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::ApiState;
+use super::view::spawn_blocking;
+use super::{ApiError, ApiState};
 
 /// The web console sends it. Answers to the console do not ask for a password: the browser would open
 /// a dialog of its own.
@@ -129,4 +132,14 @@ pub(crate) fn spawn<T: Send + 'static>(
         Ok(current) => isthmus_tasks::reported("api-request", CURRENT.scope(current, work)).spawn(),
         Err(_) => isthmus_tasks::reported("api-request", work).spawn(),
     }
+}
+
+/// As [`spawn`], on a blocking thread. For work on large documents, of which even dropping one would
+/// hold up the connections of a runtime worker for many milliseconds.
+pub(crate) fn spawn_on_thread<T: Send + 'static>(
+    work: BoxFuture<'static, T>,
+) -> BoxFuture<'static, Result<T, ApiError>> {
+    let current = CURRENT.try_with(Arc::clone).unwrap_or_else(|_| Current::new());
+    let runtime = Handle::current();
+    spawn_blocking(move || runtime.block_on(CURRENT.scope(current, work)))
 }

@@ -214,7 +214,7 @@ pub(crate) async fn preview_of(
 ) -> Result<ImportPreview, ApiError> {
     let (options, parameters) = options(api, caller, vhost, body.0.uri().clone()).await?;
     let ((document, turn), api) = (read(api, body).await?, Arc::clone(api));
-    let previewing = request::spawn(async move {
+    let previewing = request::spawn_on_thread(Box::pin(async move {
         let _turn = turn;
         let (mut preview, deletions) =
             api.definitions()?.preview_import(document, &options).await?;
@@ -222,8 +222,8 @@ pub(crate) async fn preview_of(
             pruning::complete_preview(&api, &mut preview, &deletions, parameters.permanent).await?;
         }
         Ok(preview)
-    });
-    previewing.await.map_err(|_| ApiError::Unavailable)?
+    }));
+    previewing.await?
 }
 
 /// The virtual hosts and names of the document's topics that can have an archive.
@@ -244,8 +244,7 @@ async fn import_body(
 ) -> Result<ImportResponse, ApiError> {
     let (options, parameters) = options(&api, &caller, vhost, body.0.uri().clone()).await?;
     let (document, turn) = read(&api, body).await?;
-    // In a task of its own, so that it completes even if the client disconnects.
-    let importing = request::spawn(async move {
+    let importing = request::spawn_on_thread(Box::pin(async move {
         let (_turn, definitions) = (turn, api.definitions()?);
         let topics = fifo_topics(&document, options.vhost.as_deref());
         let import = async {
@@ -265,8 +264,8 @@ async fn import_body(
         let (user, vhost, prunes) = (caller.user.name(), options.vhost, options.prunes);
         tracing::info!(%user, vhost, prunes, left_out = left_out.len(), "definitions imported");
         Ok(import_response(left_out))
-    });
-    importing.await.map_err(|_| ApiError::Unavailable)?
+    }));
+    importing.await?
 }
 
 pub(crate) type ImportResponse = Either<StatusCode, Json<ImportReport>>;
