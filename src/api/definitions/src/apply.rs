@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{CommandError, Creator, Reply, SettingKey, Table, Token, TopologyChange};
@@ -15,10 +14,7 @@ use crate::{Definitions, Error, LeftOut, LeftOutCode, left_out};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
 /// of the log.
-const BATCH: usize = 32;
-
-/// Batches at the same time: while the log syncs one, the next is on its way.
-const BATCHES_IN_FLIGHT: usize = 3;
+const BATCH: usize = 50;
 
 /// How often a long import reports its progress in the log.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -66,19 +62,14 @@ async fn apply_stage(
     restored: Option<Creator>,
     done: &AtomicUsize,
 ) -> Result<Vec<LeftOut>, Error> {
-    let mut jobs = stage.into_iter();
-    let batches = std::iter::from_fn(|| {
-        let batch: Vec<Job> = jobs.by_ref().take(BATCH).collect();
-        (!batch.is_empty()).then_some(batch)
-    });
-    let applied = batches.map(|batch| async move {
-        let len = batch.len();
-        let left_out = apply_batch(target, batch, restored).await;
-        done.fetch_add(len, Ordering::Relaxed);
-        left_out
-    });
-    let applied = stream::iter(applied).buffered(BATCHES_IN_FLIGHT).try_collect::<Vec<_>>();
-    Ok(applied.await?.into_iter().flatten().collect())
+    let (mut jobs, mut left_out) = (stage.into_iter(), Vec::new());
+    // One batch at a time, so that the engine is free for others while the log syncs.
+    while jobs.len() > 0 {
+        let batch = Vec::from_iter(jobs.by_ref().take(BATCH));
+        done.fetch_add(batch.len(), Ordering::Relaxed);
+        left_out.extend(apply_batch(target, batch, restored).await?);
+    }
+    Ok(left_out)
 }
 
 /// Executes jobs in as few inputs as possible: one for neighbours in the same virtual host.
