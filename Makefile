@@ -81,7 +81,9 @@ test-aws-sdks: build tools
 	$(APT) jq
 	$(PYTEST) $(call WORKERS,5,2) -m 'aws and not quick'
 test-sqs-query: build tools ; export PYTHONPATH=$(VENV)/query; $(PYTEST) -n 4 aws/sqs -m sqs_query --junit-prefix query
-test-bridges: build $(PYTHON_LIBS) ; $(PYTEST) -n 6 --dist=loadfile -m 'bridges and not quick'
+test-bridges: build $(PYTHON_LIBS)
+	$(APT) default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java
+	$(PYTEST) -n 6 --dist=loadfile -m 'bridges and not quick'
 # No other target depends on it, because it leaves the namespace and costs money.
 test-aws-account: build $(PYTHON_LIBS) ; $(PYTEST_ON_HOST) -m bridges --aws-account --timeout=600
 test-senders: build $(PYTHON_LIBS) ; $(PYTEST) -m senders --timeout=300
