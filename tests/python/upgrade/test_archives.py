@@ -1,6 +1,7 @@
 """Data that the real earlier releases wrote opens whole. No old binary is needed."""
 
 import itertools
+import json
 import re
 import signal
 
@@ -41,11 +42,29 @@ def objects(document):
     }
 
 
+def with_names_of_sqs(queue):
+    """A queue of an earlier export, with the attributes and tags as exports name them now."""
+    attributes = dict(queue.get("attributes", {}))
+    tags = {name.removeprefix("Tag."): attributes.pop(name) for name in list(attributes) if name.startswith("Tag.")}
+    if "retention_ms" in attributes:
+        attributes["MessageRetentionPeriod"] = str(attributes.pop("retention_ms") // 1000)
+    if attributes.get("groups") == "strict" and queue["name"].endswith(".fifo"):
+        del attributes["groups"]
+        attributes["FifoQueue"] = "true"
+    if attributes.pop("deduplicates_by_group", False):
+        attributes["DeduplicationScope"] = "messageGroup"
+    if "dead_letter_queue" in attributes:
+        target = f"arn:aws:sqs:us-east-1:000000000000:{attributes.pop('dead_letter_queue')}"
+        policy = {"deadLetterTargetArn": target, "maxReceiveCount": attributes.pop("delivery_limit") + 1}
+        attributes["RedrivePolicy"] = json.dumps(policy, separators=(",", ":"))
+    return queue | {field: value for field, value in (("attributes", attributes), ("tags", tags)) if value}
+
+
 def assert_definitions_kept(deployment):
     """A conversion may add fields and objects. The readers check those that it may change."""
     old = {
         section: {
-            identity: each
+            identity: with_names_of_sqs(each) if section == "queues" else each
             for identity, each in rows.items()
             if section == "queues" or not any(kind in identity for kind in CONVERTED_KINDS)
         }
