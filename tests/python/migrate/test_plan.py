@@ -197,5 +197,8 @@ def test_apply_reports_refusals_and_goes_on(own_isthmus, source):
     source.write_text(ELASTICMQ + "queues.more {}")
     text = manage(own_isthmus, "migrate", "apply", source, status=2)
     assert "Created 1 permission, 1 queue, 1 user." in text
-    assert "left out: attributes.VisibilityTimeout of queues name 'jobs'" in text
+    assert "kept: queues name 'jobs'" in text and "--overwrite replaces it" in text
     assert "listeners.aws." in text
+    assert "kept: queues" in manage(own_isthmus, "migrate", "apply", source, status=2)
+    manage(own_isthmus, "migrate", "apply", source, "--overwrite")
+    assert "kept: queues" not in manage(own_isthmus, "migrate", "apply", source)

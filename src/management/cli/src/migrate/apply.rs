@@ -4,6 +4,7 @@ use clap::Args;
 use isthmus_api::definitions::{ImportReport, LeftOutCode};
 use isthmus_api::field;
 use isthmus_api::overview::CurrentUser;
+use isthmus_api::previews::ImportPreview;
 use isthmus_api::users::User;
 use isthmus_definitions::paused_kind;
 use isthmus_migrate::Plan;
@@ -54,7 +55,13 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     let has_parameters = plan.definitions.get("parameters").is_some_and(|it| *it != json!([]));
     let before = broker.get::<IgnoredAny>(&format!("{PATH}?secrets={has_parameters}"))?.json;
     aws::check_accounts(&broker, &plan, &before)?;
-    let selection = existing::select(&plan.definitions, &before, &operator, args.overwrite);
+    let mut selection = existing::select(&plan.definitions, &before, &operator, args.overwrite);
+    let queues = selection.queues_with_attributes();
+    if !args.overwrite && !queues.is_empty() {
+        let document = json!({ "queues": queues });
+        let preview = broker.post_for::<ImportPreview>(&format!("{PATH}-preview"), &document)?;
+        selection.keep_changed_queues(&preview.body.differences);
+    }
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
     let after = broker.get::<IgnoredAny>(PATH)?.json;
     let created = existing::created(&before, &after);

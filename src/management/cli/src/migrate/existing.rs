@@ -1,15 +1,18 @@
 //! Compares a plan's definitions with a broker's, so that `apply` replaces nothing unasked.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use isthmus_api::field;
 use isthmus_api::iam::IamUser;
+use isthmus_api::previews::{Difference, DifferenceKind};
 use isthmus_api::users::{Permission, TopicPermission, User};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-/// The import never changes these, and itself reports those that exist with other properties.
-const DECLARED: [&str; 3] = ["exchanges", "queues", "bindings"];
+/// The import itself reports those that exist with other properties, and changes only a queue's
+/// attributes and tags.
+const DECLARED: [&str; 3] = ["exchanges", QUEUES, "bindings"];
+const QUEUES: &str = "queues";
 
 /// What to import, and what is left alone.
 #[derive(Default)]
@@ -78,6 +81,26 @@ pub(super) fn select<'p>(
         selection.import.insert(section.clone(), import.into());
     }
     selection
+}
+
+impl Selection<'_> {
+    /// The queues to import that have attributes or tags. Only the broker knows all their spellings
+    /// and defaults, so it must compare them.
+    pub(super) fn queues_with_attributes(&self) -> Vec<&Value> {
+        let queues = self.import.get(QUEUES).and_then(Value::as_array).into_iter().flatten();
+        queues.filter(|it| !it["attributes"].is_null() || !it["tags"].is_null()).collect()
+    }
+
+    /// Leaves alone the queues that the import would change.
+    pub(super) fn keep_changed_queues(&mut self, differences: &[Difference]) {
+        let Some(Value::Array(queues)) = self.import.get_mut(QUEUES) else { return };
+        let changed = differences.iter().filter(|it| it.kind == DifferenceKind::Changed);
+        let changed: HashSet<_> = changed.map(|it| key(QUEUES, &json!(it.object))).collect();
+        for queue in queues.extract_if(.., |queue| changed.contains(&key(QUEUES, queue))) {
+            let object = identity(QUEUES, &queue);
+            self.kept.push(Kept { section: QUEUES, object, reason: Reason::Differs });
+        }
+    }
 }
 
 /// For each section, how many more objects `after` has than `before`.
