@@ -142,16 +142,17 @@ def test_a_mixed_cluster_puts_non_durable_queues_into_the_trash(cluster):
     assert formats(cluster) == {OLD_FORMAT}
 
 
-def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
-    def upgrade(node):
-        assert node.stop() == 0, node.log()
-        node.program = None
-        cluster.heal()
+def upgrade(cluster, node):
+    assert node.stop() == 0, node.log()
+    node.program = None
+    cluster.heal()
 
+
+def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
     *standbys, old_leader = leader_last(cluster)
     uri, path = old_leader.admin.uri(), "parameters/shovel/%2F/{}".format
     old_leader.admin.bridge("old", src_queue="a", dest_uri=uri, dest_queue="b")
-    upgrade(standbys[0])
+    upgrade(cluster, standbys[0])
     upgraded = cluster.transfer(standbys[0].number).admin
     upgraded.bridge("new", src_queue="c", dest_uri=uri, dest_queue="d")
     assert ":guest@" not in str(upgraded.api("GET", "parameters"))
@@ -164,7 +165,7 @@ def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
     cluster.transfer(old_leader.number)
     assert old_leader.admin.api("GET", path("new"))["value"]["dest-uri"] == uri
     for node in standbys[1], old_leader:
-        upgrade(node)
+        upgrade(cluster, node)
     until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
     leader = cluster.leader()
     # Only an encrypted definition has the mask.
@@ -176,24 +177,47 @@ def test_passwords_are_encrypted_only_after_the_format_switch(cluster):
         assert leader.admin.bodies(target, 1) == [b"m"]
 
 
-def test_a_bridge_with_a_literal_template_waits_for_its_operator(cluster):
-    def upgrade(node):
-        assert node.stop() == 0, node.log()
-        node.program = None
-        cluster.heal()
+def test_quotas_teams_and_pruning_wait_for_the_format_switch(cluster):
+    def prune(admin, *queues):
+        document = {"vhosts": [{"name": "/"}], "queues": [{"vhost": "/", "name": name} for name in queues]}
+        preview = admin.api("POST", "definitions-preview?prune=true", document)["pruning"]
+        return admin.ask("POST", f"definitions?prune=true&preview-id={preview['id']}", document)[0]
 
+    quota = "PUT", "vhost-limits/%2F/max-bytes", {"value": 1 << 30}
+    team_user = "PUT", "users/default~app", {"password": "secret", "tags": [], "team": "/"}
+    *standbys, old_leader = leader_last(cluster)
+    for name in "named", "unnamed":
+        old_leader.admin.api("PUT", f"queues/%2F/{name}", {"durable": True})
+    upgrade(cluster, standbys[0])
+    upgraded = cluster.transfer(standbys[0].number).admin
+    for request in quota, team_user:
+        assert "cannot be stored yet" in str(upgraded.ask(*request))
+    assert prune(upgraded) == 412
+    upgraded.api("POST", "definitions", {"queues": [{"vhost": "/", "name": "mixed"}]})
+    cluster.transfer(old_leader.number).admin.api("GET", "queues/%2F/mixed")
+    for node in standbys[1], old_leader:
+        upgrade(cluster, node)
+    until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
+    admin = cluster.leader().admin
+    for request in quota, team_user:
+        admin.api(*request)
+    assert (prune(admin, "named"), prune(admin)) == (204, 204)
+    assert {queue["name"] for queue in admin.api("GET", "queues")} == {"unnamed", "mixed"}
+
+
+def test_a_bridge_with_a_literal_template_waits_for_its_operator(cluster):
     *standbys, old_leader = leader_last(cluster)
     literal = "${header.to}"
     old_leader.admin.bridge("to-name", src_queue="a", dest_queue=literal)
     old_leader.admin.bridge("from-name", src_queue="${b}", dest_queue="c")
     for name in "to-name", "from-name":
         old_leader.admin.wait_open(name)
-    upgrade(standbys[0])
+    upgrade(cluster, standbys[0])
     upgraded = cluster.transfer(standbys[0].number).admin
     upgraded.wait("to-name", "paused")
     assert "cannot be stored yet" in str(upgraded.ask("POST", "bridges/%2F/to-name/resume"))
     for node in standbys[1], old_leader:
-        upgrade(node)
+        upgrade(cluster, node)
     until(lambda: formats(cluster), lambda seen: seen == {NEWEST_FORMAT})
     admin = cluster.leader().admin
     assert "cannot contain ${" in str(admin.ask("POST", "bridges/%2F/from-name/resume"))
