@@ -298,6 +298,7 @@ def test_it_cannot_take_over_the_secrets_of_an_import(broker):
     do(broker, "guest", "POST", "definitions", {"parameters": parameters})
     for action in "resume", "test":
         assert request(broker, "team", "POST", f"bridges/shop/imported/{action}", {}).status == 403
+    assert request(broker, "team", "POST", "federation-upstreams/shop/imported/resume", {}).status == 403
     for kind in values:
         path = f"parameters/{kind}/shop/imported"
         masked = {"value": do(broker, "team", "GET", path)["value"]}

@@ -155,6 +155,7 @@ pub(super) async fn resume(
         if owner(before).is_some() {
             return Ok(Some(before.clone()));
         }
+        check_owner(&api, &caller, Some(before))?;
         // With masks, so that the new owner does not become the writer of its secrets.
         let value = before.get(VALUE).map_or(Value::Null, secrets::masked);
         let before = Some(Arc::new(before.clone()));
