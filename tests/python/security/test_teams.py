@@ -280,15 +280,19 @@ def test_it_restores_the_deletions_of_its_team(broker):
 
 
 def test_it_does_not_inherit_the_trash_of_an_earlier_team(broker):
-    for user in "earlier", "later":
+    for user in "earlier", "later", "later":
         do(broker, "guest", "PUT", "vhosts/reused", {})
         do(broker, "guest", "PUT", f"users/{user}", LOGIN | {"tags": "policymaker", "permissions": {"reused": ALL}})
         assert do(broker, user, "GET", "trash") == []
+        preview = do(broker, user, "POST", "definitions-preview/reused?prune=true", {"queues": [{"name": "private"}]})
+        assert preview["pruning"]["in_trash"] == []
         do(broker, user, "PUT", "queues/reused/private", {"durable": True})
         publish(broker, "private", "reused")
         do(broker, user, "DELETE", "queues/reused/private")
         assert len(do(broker, user, "GET", "trash")) == 1
         do(broker, "guest", "DELETE", "vhosts/reused")
+        if user == "later":
+            do(broker, "guest", "DELETE", "users/later")
 
 
 def test_it_cannot_take_over_the_secrets_of_an_import(broker):

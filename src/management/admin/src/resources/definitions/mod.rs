@@ -214,12 +214,20 @@ pub(crate) async fn preview_of(
 ) -> Result<ImportPreview, ApiError> {
     let (options, parameters) = options(api, caller, vhost, body.0.uri().clone()).await?;
     let ((document, turn), api) = (read(api, body).await?, Arc::clone(api));
+    let caller = caller.clone();
     let previewing = request::spawn_on_thread(Box::pin(async move {
         let _turn = turn;
         let (mut preview, deletions) =
             api.definitions()?.preview_import(document, &options).await?;
         if options.prunes {
-            pruning::complete_preview(&api, &mut preview, &deletions, parameters.permanent).await?;
+            pruning::complete_preview(
+                &api,
+                &caller,
+                &mut preview,
+                &deletions,
+                parameters.permanent,
+            )
+            .await?;
         }
         Ok(preview)
     }));

@@ -62,6 +62,7 @@ fn unresolved(Difference { kind, section, object, values }: &Difference) -> Left
 /// Adds [`ImportPreview::pruning`].
 pub(super) async fn complete_preview(
     api: &Api,
+    caller: &Caller,
     preview: &mut ImportPreview,
     deletions: &[Deletion],
     is_permanent: bool,
@@ -85,7 +86,7 @@ pub(super) async fn complete_preview(
         }
     }
     obstacles.extend(mistakes(preview).take(OBSTACLES_MAX));
-    let mut in_trash = api.trashed_queues().await?;
+    let mut in_trash = api.trashed_queues(caller).await?;
     if !in_trash.is_empty() {
         let is_new =
             |it: &&Difference| it.kind == DifferenceKind::Missing && it.section == "queues";
@@ -146,7 +147,8 @@ pub(super) async fn import(
     };
     let Prepared { mut preview, plan, deletions } =
         definitions.prepare_import(copy().await?, options).await?;
-    let held = complete_preview(api, &mut preview, &deletions, permanence.is_permanent()).await?;
+    let held =
+        complete_preview(api, caller, &mut preview, &deletions, permanence.is_permanent()).await?;
     preview.pruning.iter().try_for_each(|it| admit(it, parameters.preview_id.as_deref()))?;
     let mut left_out = definitions.apply(plan).await?;
     // The deletions may make room for what has met a limit. Any other refused object may be the

@@ -234,9 +234,12 @@ impl Api {
         Ok(outcome)
     }
 
-    /// The deleted queues that have messages in the trash, oldest first.
-    pub(crate) async fn trashed_queues(&self) -> Result<Vec<TrashedMessages>, ApiError> {
-        let mut items = self.trash_items().await?.0;
+    /// The deleted queues that have messages in the trash that `caller` sees, oldest first.
+    pub(crate) async fn trashed_queues(
+        &self,
+        caller: &Caller,
+    ) -> Result<Vec<TrashedMessages>, ApiError> {
+        let mut items = super::teams::seen_by(self, caller, self.trash_items().await?.0).await;
         items.retain(|item| {
             matches!(item.kind, TrashKind::Queue | TrashKind::Stream)
                 && item.operation == TrashOperation::Delete

@@ -30,7 +30,7 @@ pub(super) struct Item {
     pub(super) parts: Vec<isthmus_broker::TrashItem>,
     pub(super) kind: TrashKind,
     pub(super) operation: TrashOperation,
-    time_ms: u64,
+    pub(super) time_ms: u64,
     /// When a restore last worked on it. What that has left is kept for another retention period.
     pub(super) restored_ms: Option<u64>,
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use isthmus_api::trash::TrashKind;
 use isthmus_auth::Internal;
 use isthmus_broker::{Definition, decide, trash_record};
-use isthmus_model::{Action, Resource};
+use isthmus_model::{Action, Resource, users};
 
 use super::is_brokers_queue;
 use super::record::Item;
@@ -43,7 +43,12 @@ fn is_of_team(api: &Api, caller: &Caller, item: &Item) -> bool {
         is_member && other.is(Tag::Policymaker) && !other.is(Tag::Administrator)
     };
     let is_own = item.user() == &**caller.user.name();
+    let is_of_earlier_user = api.broker().is_ok_and(|broker| {
+        let user = broker.settings().borrow().get(&users::key(item.user())).cloned();
+        user.is_some_and(|user| users::created_ms(&user) > item.time_ms)
+    });
     match item.kind {
+        _ if is_of_earlier_user => false,
         TrashKind::Vhost => false,
         TrashKind::Queue | TrashKind::Stream => {
             is_own || !is_brokers_queue(&item.stored.queue) && is_of_colleague()
