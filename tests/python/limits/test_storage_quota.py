@@ -237,6 +237,24 @@ def test_a_bridge_between_two_queues_drains_its_full_host(broker, channel):
     channel.queue_delete("next")
 
 
+def test_a_retry_loop_with_copies_stops_near_the_quota(broker, channel):
+    limit(broker, QUOTA)
+    channel.exchange_declare("again", "fanout")
+    channel.queue_declare("wait", durable=True, arguments={"x-message-ttl": 10, "x-dead-letter-exchange": "again"})
+    channel.queue_declare("audit", durable=True)
+    for queue in "q", "audit":
+        channel.queue_bind(queue, "again")
+    channel.basic_publish("", "q", BODY, PERSISTENT)
+    ends = {"src-uri": "amqp://", "src-queue": "q", "dest-uri": "amqp://", "dest-queue": "wait", "hops": 0}
+    assert ask(broker, "PUT", "parameters/shovel/%2F/loop", {"value": ends}).status == 201
+    eventually(lambda: "storage quota" in str(ask(broker, "GET", "bridges").json))
+    assert message_count(channel, "audit") * len(BODY) < 1.5 * QUOTA
+    ask(broker, "DELETE", "parameters/shovel/%2F/loop")
+    channel.exchange_delete("again")
+    for queue in "wait", "audit":
+        channel.queue_delete(queue)
+
+
 @pytest.mark.parametrize("of", [LIMITS, "user-limits/guest"])
 def test_rate_limits_apply_to_every_route_that_publishes(broker, channel, of):
     ask(broker, "PUT", "topics/%2F/t", {})

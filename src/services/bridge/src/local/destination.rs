@@ -248,13 +248,21 @@ impl LocalDestination {
             && !self.cx.meter.streams.lock().contains(&source)
     }
 
+    /// Whether usage is at most a quarter above the quota. Dead-lettering can copy what the bridge has
+    /// moved, and return it to the bridge, so without a ceiling the host could grow for ever.
+    async fn is_near_quota(&mut self) -> bool {
+        let all = self.cx.shared.broker.storage_usage().await;
+        let own = all.iter().find(|usage| *usage.vhost == *self.vhost);
+        own.is_some_and(|it| it.bytes_max.is_some_and(|max| it.bytes <= max + max / 4))
+    }
+
     async fn publish(
         &mut self,
         batch: &[Message],
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
         let mut shortage = self.client.shortage();
-        shortage.quota = shortage.quota && !self.only_relocates();
+        shortage.quota = shortage.quota && !(self.only_relocates() && self.is_near_quota().await);
         if shortage.is_persistent() {
             let text = format!("this broker is {}", shortage.reason());
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
