@@ -264,17 +264,17 @@ def test_users_and_virtual_hosts(tmp_path):
         assert sum(it["messages"] for it in other.trash()) == COUNT
 
 
-def test_files_that_only_administer_a_host_leave_its_contents_to_its_team(files, host):
-    user = f"owner-{host.name}"
-    host("PUT", f"users/{user}", {"password": "secret", "tags": ["policymaker"]})
-    host("PUT", f"permissions/{{vhost}}/{user}", EVERYTHING)
+def test_files_that_only_administer_a_host_leave_its_contents_alone(files, host):
+    both = [{"name": host.name}, {"name": f"{host.name}-other"}]
     host("PUT", "queues/{vhost}/theirs", {"durable": True})
     host("PUT", "policies/{vhost}/cap", {"pattern": ".", "definition": {"max-length": 5}})
-    files.apply(queues=[], policies=[], parameters=[parameter("vhost-limits", "limits", {"max-queues": 9})])
-    assert "a team manages" in files.kept()["theirs"] and files.names("policies") == ["cap"]
-    files.apply(queues=[], parameters=[])
-    assert (files.names("queues"), host("GET", "vhost-limits/{vhost}")) == (["theirs"], [])
-    files.apply(queues=[queue("ours")])
+    host("PUT", "parameters/shovel/{vhost}/out", {"value": {"src-queue": "theirs", "dest-uri": f"amqp://{UNREACHABLE}"}})
+    files.apply(parameters=[parameter("vhost-limits", "limits", {"max-queues": 9})])
+    assert "define nothing" in files.kept()["out"]
+    files.apply(vhosts=both, queues=[], policies=[], parameters=[])
+    assert (files.names("queues"), files.names("policies")) == (["theirs"], ["cap"])
+    assert host("GET", "vhost-limits/{vhost}") == []
+    files.apply(vhosts=both, queues=[queue("ours")], parameters=[])
     assert files.names("queues") == ["ours"]
 
 

@@ -15,6 +15,8 @@ pub(crate) struct Scope {
     /// Those in which it defines what a team could; `None` if the request has chosen them.
     with_contents: Option<HashSet<String>>,
     sections: HashSet<&'static str>,
+    /// Those without entries, if it names one virtual host: they can only be meant for that host.
+    emptied: HashSet<&'static str>,
     /// The virtual host of all objects, whatever they say.
     pub(super) only: Option<String>,
     /// The user who imports.
@@ -22,7 +24,7 @@ pub(crate) struct Scope {
 }
 
 /// Whether an object of `section` is something that a team defines in its virtual host.
-pub(super) fn is_content(section: &str, component: Option<&str>) -> bool {
+fn is_content(section: &str, component: Option<&str>) -> bool {
     !matches!(section, "permissions" | "topic_permissions" | "iam_users" | "iam_roles")
         && !matches!(component, Some("vhost-limits" | "operator_policy"))
 }
@@ -53,10 +55,14 @@ impl Scope {
         });
         let with_contents = (only.is_none() && !options.all_vhosts)
             .then(|| HashSet::<&str>::from_iter(contents).into_iter().map(str::to_owned).collect());
+        let has_one_vhost = vhosts.as_ref().is_some_and(|all| all.len() == 1);
+        let is_emptied = |section: &&str| has_one_vhost && document.section(section).is_empty();
+        let emptied = sections.iter().copied().filter(is_emptied).collect();
         let user = options.user.as_ref().filter(|user| user.is_internal());
         Scope {
             vhosts,
             with_contents,
+            emptied,
             sections,
             only,
             user: user.map(|user| Arc::clone(user.name())),
@@ -67,9 +73,12 @@ impl Scope {
         self.vhosts.as_ref().is_none_or(|all| all.contains(name))
     }
 
-    /// Whether it names the virtual host only to create it, to grant access or to limit it.
-    pub(super) fn only_administers(&self, name: &str) -> bool {
-        self.with_contents.as_ref().is_some_and(|all| !all.contains(name))
+    /// Whether an object stays because the document names its virtual host only to create it, to grant
+    /// access or to limit it. The host's contents are then in other files, such as its team's.
+    pub(super) fn spares(&self, vhost: &str, section: &str, component: Option<&str>) -> bool {
+        self.with_contents.as_ref().is_some_and(|all| !all.contains(vhost))
+            && is_content(section, component)
+            && !self.emptied.contains(section)
     }
 
     pub(super) fn has_section(&self, name: &str) -> bool {

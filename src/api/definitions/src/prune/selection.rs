@@ -6,15 +6,14 @@ use std::sync::Arc;
 use isthmus_api::definitions::sections;
 use isthmus_api::previews::Difference;
 use isthmus_api::pruning::KeptObject;
-use isthmus_auth::{GUEST, User};
+use isthmus_auth::GUEST;
 use isthmus_model::block::BlockTarget;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::{
-    Creator, Destination, SettingKey, SettingKind, TopologyObject, VHOST_PROTECTED, Value, users,
+    Creator, Destination, SettingKey, SettingKind, TopologyObject, VHOST_PROTECTED, Value,
 };
 
 use super::routes::is_of_service;
-use super::scope::is_content;
 use super::{Deletion, Import, State, Target};
 use crate::AwsDefinitions;
 use crate::objects::parameter::{BRIDGE_COMPONENT, VALUE};
@@ -22,7 +21,8 @@ use crate::objects::vhost;
 
 const OF_CLIENT: &str = "a client or the broker created it";
 const OF_BROKER: &str = "the broker created it";
-const OF_TEAM: &str = "a team manages this virtual host, and the files define nothing in it";
+const NO_CONTENTS: &str =
+    "the files define nothing in this virtual host, so they leave it to others";
 const UNKNOWN: &str = "it is older than release 0.6, and no import has named it";
 
 /// The key of a bridge that belongs to a move from another broker.
@@ -48,7 +48,7 @@ impl Selection {
         state: &State,
         aws: Option<&dyn AwsDefinitions>,
     ) -> Selection {
-        let (mut selection, teams) = (Selection::default(), vhosts_of_teams(state));
+        let mut selection = Selection::default();
         for Difference { section, object, .. } in extra {
             let section = sections().find(|it| *it == section && import.scope.has_section(it));
             let Some((section, target)) =
@@ -67,16 +67,10 @@ impl Selection {
                 other => selection.by_end.extend(end_of(other).map(|end| (end, at))),
             }
             selection.by_end.extend(parts_of(&deletion.target, state).map(|end| (end, at)));
-            let is_left_to_team = |vhost: &Arc<str>| {
-                let component = deletion.object.get("component").and_then(|it| it.as_str());
-                teams.contains(vhost)
-                    && import.scope.only_administers(vhost)
-                    && is_content(section, component)
-            };
-            let of_team =
-                || deletion.target.vhost().is_some_and(is_left_to_team).then_some(OF_TEAM);
-            let reason =
-                why_never(&deletion, import, state, aws).or_else(of_team).map(str::to_owned);
+            let component = deletion.object.get("component").and_then(|it| it.as_str());
+            let is_spared = |vhost: &Arc<str>| import.scope.spares(vhost, section, component);
+            let spared = deletion.target.vhost().is_some_and(is_spared).then_some(NO_CONTENTS);
+            let reason = why_never(&deletion, import, state, aws).or(spared).map(str::to_owned);
             selection.all.push((deletion, reason));
         }
         selection
@@ -164,18 +158,6 @@ impl Selection {
         }
         (deletions, kept)
     }
-}
-
-/// The virtual hosts with a policymaker who is not an administrator.
-fn vhosts_of_teams(state: &State) -> HashSet<Arc<str>> {
-    let is_team = |name: &str| {
-        let user = state.settings().get(&users::key(name)).and_then(|it| User::read(it).ok());
-        let has = |tag: &str| user.iter().flat_map(|user| &user.tags).any(|it| it == tag);
-        has("policymaker") && !has("administrator")
-    };
-    let permissions = state.settings().of_kind(SettingKind::Permission);
-    let of_teams = permissions.filter(|(key, _)| is_team(&key.name));
-    of_teams.map(|(key, _)| Arc::clone(&key.vhost)).collect()
 }
 
 fn end_of(target: &Target) -> Option<End> {
