@@ -189,6 +189,7 @@ def test_a_mistyped_limit_removes_none(files, host):
         files.write(parameters=[parameter("vhost-limits", "limits", value)])
         files.run("import")
         assert host("GET", "vhost-limits/{vhost}")[0]["value"] == {"max-bytes": 1000}
+    assert "unknown component" in files.refused(parameters=[parameter("vhost-limit", "limits", {"max-bytes": 5})])
     assert "vhost-limits" in files.refused(vhosts=[{"name": host.name, "limits": {"max-bytes": 5}}])
 
 
@@ -196,6 +197,9 @@ def test_a_rollback_resets_the_default_queue_type(files, host):
     files.apply(vhosts=[{"name": host.name, "default_queue_type": "stream"}])
     files.apply()
     assert host("GET", "vhosts/{vhost}")["default_queue_type"] == "classic"
+    files.apply(vhosts=[{"name": host.name, "default_queue_type": "quorum"}], queues=[queue("untyped")])
+    assert "cannot be changed" in files.refused(queues=[queue("untyped")])
+    assert host("GET", "vhosts/{vhost}")["default_queue_type"] == "quorum"
 
 
 @pytest.mark.parametrize("kind", ["stream", "exchange", "data_stream", "delivery_stream", "subscription"])

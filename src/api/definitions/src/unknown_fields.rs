@@ -5,6 +5,8 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use crate::left_out::CORRECT;
+use crate::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT};
+use crate::objects::query;
 use crate::{Document, LeftOut, LeftOutCode};
 
 /// What Isthmus and RabbitMQ export or read. Policies and the AWS sections check their own fields.
@@ -26,6 +28,15 @@ const FIELDS: [(&str, &str); 9] = [
     ("bindings", "vhost source destination destination_type routing_key arguments properties_key"),
 ];
 
+const COMPONENTS: [&str; 6] = [
+    BRIDGE_COMPONENT,
+    UPSTREAM_COMPONENT,
+    UPSTREAM_SET_COMPONENT,
+    query::COMPONENT,
+    "operator_policy",
+    "vhost-limits",
+];
+
 impl Document {
     /// The fields of its objects that have no meaning.
     pub fn unknown_fields(&self) -> Vec<LeftOut> {
@@ -42,8 +53,20 @@ impl Document {
                 }
             }
         }
-        found.extend(self.ignored_vhost_limits());
+        found.extend(self.ignored_vhost_limits().chain(self.unknown_components()));
         found
+    }
+
+    /// Such a parameter is stored, as a plugin's is in RabbitMQ, but nothing reads it.
+    fn unknown_components(&self) -> impl Iterator<Item = LeftOut> {
+        let is_unknown = |entry: &&Value| {
+            entry["component"].as_str().is_some_and(|it| !COMPONENTS.contains(&it))
+        };
+        self.section("parameters").iter().filter(is_unknown).map(|entry| {
+            let reason = format!("unknown component; the components are {}", COMPONENTS.join(", "));
+            LeftOut::new("parameters", entry, LeftOutCode::Invalid, reason, CORRECT)
+                .field("component")
+        })
     }
 
     /// RabbitMQ's exports repeat the limits of a virtual host there, but only the parameter sets them.

@@ -97,12 +97,18 @@ fn imported_parameter(entry: &Value, settings: &Settings) -> Option<Value> {
 }
 
 /// Removes what has no effect from the broker's entry and the document's, and the fields that an
-/// import leaves as they are because the document omits them.
-pub(super) fn align(section: &str, old: &mut Object, new: &mut Object, settings: &Settings) {
+/// import leaves as they are because the document omits them. `queue_type` gives the default type of
+/// a virtual host after the import.
+pub(super) fn align<'t>(
+    section: &str,
+    old: &mut Object,
+    new: &mut Object,
+    queue_type: impl FnOnce(&str) -> Option<&'t str>,
+) {
     match section {
         "queues" => {
             let vhost = old.get("vhost").and_then(Value::as_str).unwrap_or_default();
-            let default = vhost::default_queue_type(settings, vhost);
+            let default = queue_type(vhost);
             // A queue without a type has the default one, or is the classic queue that exists.
             let implied = default.filter(|_| argument(new, QUEUE_TYPE).is_none());
             for queue in [&mut *old, &mut *new] {

@@ -3,7 +3,7 @@
 mod forms;
 mod passwords;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_api::aws::PreviewedEntry;
@@ -11,7 +11,7 @@ use isthmus_api::common::Object;
 use isthmus_api::definitions::{identity, sections};
 use isthmus_api::previews::{Difference, DifferenceKind, ValueChange};
 use isthmus_broker::Settings;
-use isthmus_model::Table;
+use isthmus_model::{Table, VHOST_QUEUE_TYPE};
 use serde_json::{Value, json};
 
 use self::passwords::Passwords;
@@ -19,6 +19,7 @@ use crate::definitions::blocking;
 use crate::export::{is_of_session, mask_url};
 use crate::left_out::refused;
 use crate::objects::parameter::{self, VALUE};
+use crate::objects::vhost;
 use crate::queue_attributes::{has_attributes, queue_name};
 use crate::{AwsDefinitions, AwsSections, Definitions, Document, Error, LeftOut, aws};
 
@@ -132,8 +133,16 @@ fn is_part(parts: &HashSet<[&str; 3]>, section: &str, entry: &Value) -> bool {
     }
 }
 
+/// The name and the default queue type of a virtual host's entry.
+fn queue_type(entry: &Value) -> Option<(String, String)> {
+    let kind = [entry, &entry["metadata"]].into_iter().find_map(|it| it[VHOST_QUEUE_TYPE].as_str());
+    Some((entry["name"].as_str()?.to_owned(), kind?.to_owned()))
+}
+
 struct Comparer {
     settings: Settings,
+    /// The default queue types that the document gives to virtual hosts.
+    queue_types: HashMap<String, String>,
     aws: Option<Arc<dyn AwsDefinitions>>,
     passwords: Passwords,
     differences: Vec<Difference>,
@@ -256,7 +265,10 @@ impl Comparer {
             forms::align_user(&mut new);
             self.passwords.compare(&mut old, &mut new);
         }
-        forms::align(section, &mut old, &mut new, &self.settings);
+        forms::align(section, &mut old, &mut new, |name| match self.queue_types.get(name) {
+            Some(kind) => Some(kind.as_str()),
+            None => vhost::default_queue_type(&self.settings, name),
+        });
         if section == "parameters" {
             return changed_parameter(old, new);
         }
@@ -304,6 +316,9 @@ impl Definitions {
         let attributes = self.stored_attributes(queues).await?;
         let mut comparer = Comparer {
             settings: self.broker.settings().borrow().clone(),
+            queue_types: HashMap::from_iter(
+                entries.get("vhosts").into_iter().flatten().filter_map(queue_type),
+            ),
             aws: self.aws.clone(),
             passwords: Passwords::new(self.hashing.clone()),
             differences: Vec::new(),
