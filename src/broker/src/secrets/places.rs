@@ -36,7 +36,7 @@ const PUBLIC_HEADERS: [&str; 6] =
 const API_URIS: [&str; 2] = ["dest-uri", "dest-oauth-token-uri"];
 
 /// What a URI addresses, which decides where it can have secrets beside its login.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Target {
     /// Its query has options, of which only the password of a TLS key is secret.
     Broker,
@@ -142,7 +142,9 @@ fn passwords(uri: &str, target: Target) -> Vec<(String, Range<usize>)> {
         at += segment.len() + 1;
     }
     for (number, option) in query.split('&').enumerate() {
-        let (name, text) = option.split_once('=').unwrap_or(("", option));
+        // A key without a name can end in the padding of base64.
+        let pair = option.split_once('=').filter(|(_, text)| !text.trim_matches('=').is_empty());
+        let (name, text) = pair.unwrap_or(("", option));
         let is_hidden = match target {
             Target::Broker => name == "password",
             Target::Api | Target::Webhook => !fixed_text(text).is_empty(),
@@ -247,7 +249,8 @@ fn replaced_in(value: &Value, field: &str, keys: &Table, replace: Replace<'_>) -
         Value::String(uri) if has_uri => {
             let target = Target::of(uri, field, keys);
             Value::String(with_passwords(uri, target, |place, text| {
-                let recipients = vec![format!("{place} {}", server_of(uri, target))];
+                // With the target, because adding a login would otherwise reveal a webhook's path.
+                let recipients = vec![format!("{target:?} {place} {}", server_of(uri, target))];
                 replace(Secret { field, text, recipients })
             }))
         }
@@ -362,6 +365,7 @@ mod tests {
         let plain = at("https://host/in/word/${header.a}/");
         let hidden = at("https://host/********/********/${header.a}/");
         assert_eq!(masked(&plain), hidden);
+        assert!(completed(&api_at("/********/********/${header.a}/"), Some(&plain)).is_err());
         assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
     }
 
@@ -369,7 +373,8 @@ mod tests {
     fn the_url_of_an_api_shows_only_words_and_variables() {
         for (url, expected) in [
             ("/a?appid=k&v=1&k", "/a?appid=********&v=********&********"),
-            ("/a?key=${header.a}&b=${secret.b}&c=", ""),
+            ("/a?key=${header.a}&b=${secret.b}", ""),
+            ("/a?QUJD==&QUJDRA=", "/a?********&********"),
             ("/oauth2/v2.0/sendMessage/purchase-orders/${header.customer_number}.json/", ""),
             ("/services/T0A1B2C3D/kQzPwXrTnBvM", "/services/********/********"),
             ("/bot12345:AbC/send?to=me", "/********/send?to=********"),

@@ -46,7 +46,7 @@ function apiUrlWithoutSecrets(url, showsWords) {
   const isShown = (/** @type {string} */ text) => !text || showsWords && text.split(/[-_.:]/).every(isOrdinary)
   return server
     + path.replace(/[^/]+/g, (segment) => isShown(fixedText(segment)) ? segment : MASK)
-    + query.replace(/([?&](?:[^=&]*=)?)([^&]*)/g, (whole, name, value) => fixedText(value) ? name + MASK : whole)
+    + query.replace(/([?&](?:[^=&]*=(?==*[^=&]))?)([^&]*)/g, (whole, name, value) => fixedText(value) ? name + MASK : whole)
 }
 
 /** @param {Record<string, any>} keys */
