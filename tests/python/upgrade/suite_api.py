@@ -22,6 +22,7 @@ REMOVED = ("/behaviours",)
 REMOVED_METRICS = ("isthmus_migration_queues", "isthmus_migration_old_consumers")
 REMOVED_FIELDS = re.compile(
     r"\.parts\.behaviours|\.database\.(mapping|time_zone|replaced_identity)"
+    r"|\.attributes\.(groups|deduplicates_by_group|retention_ms|dead_letter_queue|delivery_limit|Tag\.)"
     # Only a query's rejected records had a size limit in the archive.
     r"|^\.\[]\.max_bytes: number"
 )
@@ -86,7 +87,8 @@ def fields(site):
         # A trace never ends. The others describe the release, or what has happened since its start.
         is_comparable = family not in ("trace", "openapi.json", "logs", "findings", "diagnostics")
         if method == "GET" and "{" not in path and is_comparable:
-            status, answer = site.ask("GET", f"/api{path}")
+            query = "?sessions=true" if family in ("definitions", "all-configuration") else ""
+            status, answer = site.ask("GET", f"/api{path}{query}")
             kept = {it: True for it in shape(answer) if not REMOVED_FIELDS.search(it)}
             found[route] = {"status": status, "fields": kept}
     return found
