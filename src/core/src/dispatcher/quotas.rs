@@ -149,6 +149,12 @@ impl Dispatcher {
         self.turn.quotas.is_reached(vhost)
     }
 
+    /// The bytes that a virtual host uses, and its quota, if it has one.
+    pub fn quota_usage(&self, ledger: &Ledger, vhost: &Arc<str>) -> Option<(u64, u64)> {
+        let quota = self.turn.quotas.by_vhost.get(vhost)?;
+        Some((self.used_bytes(ledger, vhost), quota.bytes_max))
+    }
+
     /// The virtual hosts for which [`Dispatcher::is_at_quota`] has changed, with its values in order.
     pub fn take_quota_changes(&mut self) -> Vec<(Arc<str>, bool)> {
         std::mem::take(&mut self.turn.quotas.changes)

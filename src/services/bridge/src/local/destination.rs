@@ -251,9 +251,10 @@ impl LocalDestination {
     /// Whether usage is at most a quarter above the quota. Dead-lettering can copy what the bridge has
     /// moved, and return it to the bridge, so without a ceiling the host could grow for ever.
     async fn is_near_quota(&mut self) -> bool {
-        let all = self.cx.shared.broker.storage_usage().await;
-        let own = all.iter().find(|usage| *usage.vhost == *self.vhost);
-        own.is_some_and(|it| it.bytes_max.is_some_and(|max| it.bytes <= max + max / 4))
+        let (broker, vhost) = (&self.cx.shared.broker, Arc::from(self.vhost.as_str()));
+        let usage =
+            broker.inspect(move |leader| leader.dispatcher().quota_usage(leader.ledger(), &vhost));
+        usage.await.flatten().is_some_and(|(bytes, max)| bytes <= max + max / 4)
     }
 
     async fn publish(
