@@ -141,9 +141,24 @@ def test_a_preview_hides_only_secrets(broker, name):
 def test_a_kept_secret_does_not_follow_a_new_address(broker, name):
     load(broker, written(name, HUSH))
     moved = json.loads(json.dumps(api(broker, "GET", f"definitions/{name}?secrets=false")[1])
-                       .replace("127.0.0.1:9/in", "127.0.0.1:10/in"))
+                       .replace("127.0.0.1:9/", "127.0.0.1:10/"))
     reasons = load(broker, {section: moved[section] for section in ("subscriptions", "delivery_streams")})
     assert len(reasons) == 2 and all("secret" in reason for reason in reasons), reasons
+
+
+def test_a_token_that_looks_like_a_word_is_not_exported(broker, name):
+    whole = written(name, HUSH)
+    urls = [f"https://127.0.0.1:9/in/{token}" for token in ("marmalade", "quince", "damson")]
+    whole["subscriptions"] = [whole["subscriptions"][1] | {"endpoint": url} for url in urls[:2]]
+    endpoint = whole["delivery_streams"][0]["destination"]["HttpEndpointDestinationConfiguration"]
+    endpoint["EndpointConfiguration"] = {"Url": urls[2]}
+    assert load(broker, whole) == []
+    exported = api(broker, "GET", f"definitions/{name}?secrets=false")[1]
+    assert not [url for url in urls if url.rpartition("/")[2] in str(exported)]
+    assert differences(broker, exported, name) == [] == load(broker, exported)
+    assert differences(broker, whole, name) == []
+    ambiguous = whole["subscriptions"][0] | {"endpoint": "https://127.0.0.1:9/in/********"}
+    assert "add the id" in load(broker, {"subscriptions": [ambiguous]})[0]
 
 
 def test_an_import_changes_and_resets_sqs_attributes(broker, name):

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use isthmus_api::aws::PreviewedEntry;
-use isthmus_api::firehose::StoredTableSchema;
+use isthmus_api::firehose::{HTTP_ENDPOINT_URL, StoredTableSchema};
 use isthmus_broker::Author;
+use isthmus_broker::secrets::{MASK, is_masked_form};
 use isthmus_firehose::Destination;
 use isthmus_iam::Tags;
 use isthmus_model::{CommandError, Creator, SettingKey};
@@ -218,12 +219,33 @@ struct Planned {
     old: Option<Arc<DeliveryStream>>,
 }
 
+/// Gives an HTTP endpoint whose URL is masked the one that `old` has.
+fn unmask_url(destination: &mut Value, old: Option<&Definition>) -> Result<(), Error> {
+    let Some(Value::String(url)) = destination.pointer_mut(HTTP_ENDPOINT_URL) else {
+        return Ok(());
+    };
+    if url.contains(MASK) {
+        let old: Value =
+            old.and_then(|it| serde_json::from_str(&it.destination).ok()).unwrap_or_default();
+        let stored = old.pointer(HTTP_ENDPOINT_URL).and_then(Value::as_str);
+        let Some(stored) = stored.filter(|stored| is_masked_form(url, stored)) else {
+            return Err(invalid(format!(
+                "Url: it has {MASK} instead of a secret, and the delivery stream does not have this \
+                 URL; replace the asterisks with the secret"
+            )));
+        };
+        stored.clone_into(url);
+    }
+    Ok(())
+}
+
 /// A preview assumes that the owner of the source exists.
 fn plan(shared: &Shared, entry: &Value, is_preview: bool) -> Result<Planned, Error> {
-    let (entry, keys) = (read_stream(entry)?, &*shared.keys);
+    let (mut entry, keys) = (read_stream(entry)?, &*shared.keys);
     let key = key_of(&entry.vhost, &entry.name);
     let existing = shared.firehose().catalog.get(&key);
     let old = existing.as_ref().map(|stream| &stream.def);
+    unmask_url(&mut entry.destination, old)?;
     let secrets = old.and_then(|old| old.secrets(keys));
     let (settings, earlier) =
         (entry.destination.to_string(), existing.as_ref().map(|it| &it.destination));

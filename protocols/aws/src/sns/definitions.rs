@@ -345,8 +345,7 @@ impl<'p> Planner<'p> {
 
     /// The URL of the existing webhook whose secrets an entry has masked.
     fn unmasked(&mut self, topic: &Topic, entry: &SubscriptionEntry) -> Result<String, Error> {
-        let is_meant =
-            |one: &Subscription| secrets::masked_api_url(&one.endpoint) == entry.endpoint;
+        let is_meant = |one: &Subscription| secrets::is_masked_form(&entry.endpoint, &one.endpoint);
         let by_id = |catalog: &Catalog| {
             let key = Subscription::key(&entry.vhost, &entry.topic, entry.id.as_ref()?);
             catalog.subscriptions.get(&key).filter(|one| is_meant(one)).cloned()
@@ -368,10 +367,11 @@ impl<'p> Planner<'p> {
             }
             all
         });
-        match of_topic.get(&entry.endpoint).map(Vec::as_slice) {
-            Some([one]) => Ok(one.endpoint.clone()),
-            Some(_) => Err(invalid("endpoint: several subscriptions have this URL; add the id")),
-            None => Err(invalid(format!(
+        let similar = of_topic.get(&secrets::masked_api_url(&entry.endpoint)).into_iter().flatten();
+        match Vec::from_iter(similar.filter(|one| is_meant(one)).take(2)).as_slice() {
+            [one] => Ok(one.endpoint.clone()),
+            [_, ..] => Err(invalid("endpoint: several subscriptions have this URL; add the id")),
+            [] => Err(invalid(format!(
                 "endpoint: it has {} instead of a secret, and no subscription has this URL; replace \
                  the asterisks with the secret",
                 secrets::MASK

@@ -109,7 +109,7 @@ pub(crate) async fn check_subscription(
             let catalog = shared.sns().catalog();
             let is_own = |one: &Arc<Subscription>| {
                 one.topic() == name
-                    && secrets::masked_api_url(&one.endpoint) == endpoint
+                    && secrets::is_masked_form(endpoint, &one.endpoint)
                     && Subscriber::read(&one.subscriber)
                         .is_some_and(|it| *it.user() == **user.name())
             };

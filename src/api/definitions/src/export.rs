@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::firehose::HTTP_ENDPOINT_URL;
 use isthmus_broker::{Settings, Topology, secrets};
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
@@ -118,13 +119,18 @@ impl Document {
         }
     }
 
-    /// Removes password hashes, and masks the secrets in the URLs of webhooks. An import keeps both.
+    /// Removes password hashes, and masks the secrets in the URLs of webhooks and of delivery streams'
+    /// HTTP endpoints. An import keeps them all.
     pub fn remove_secrets(&mut self) {
         for user in self.entries_mut("users").filter_map(Value::as_object_mut) {
             user.retain(|field, _| field != "password_hash" && field != "hashing_algorithm");
         }
         let subscriptions = self.entries_mut("subscriptions");
         subscriptions.filter_map(|it| it.get_mut("endpoint")).for_each(mask_url);
+        let streams = self.entries_mut("delivery_streams");
+        let urls =
+            streams.filter_map(|it| it.get_mut("destination")?.pointer_mut(HTTP_ENDPOINT_URL));
+        urls.for_each(mask_url);
     }
 
     fn entries_mut(&mut self, section: &str) -> impl Iterator<Item = &mut Value> {

@@ -10,6 +10,11 @@ use crate::common::Object;
 use crate::kinesis::RecordEncoding;
 use crate::sqs::TagChanges;
 
+/// Where a destination has the URL of an HTTP endpoint, as a JSON pointer. Some services have their
+/// token in that URL.
+pub const HTTP_ENDPOINT_URL: &str =
+    "/HttpEndpointDestinationConfiguration/EndpointConfiguration/Url";
+
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryStreamStatus {
     #[serde(flatten)]

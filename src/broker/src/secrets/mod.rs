@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
-pub use self::places::{MASK, completed, is_secret_header, masked, masked_api_url, missing, texts};
+pub use self::places::{
+    MASK, completed, is_masked_form, is_secret_header, masked, masked_api_url, missing, texts,
+};
 pub use self::writer::{WRITER, Writer};
 use crate::Broker;
 

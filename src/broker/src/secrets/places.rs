@@ -173,9 +173,19 @@ fn with_passwords(
     result + &uri[end..]
 }
 
-/// The URL of an SNS subscription without its password, query values and tokens.
+/// The URL of an SNS subscription or a delivery stream, masked as that of a bridge is.
 pub fn masked_api_url(url: &str) -> String {
-    with_passwords(url, Target::Api, |_, _| MASK.to_owned())
+    let target = if login(url).1.is_some() { Target::Api } else { Target::Webhook };
+    with_passwords(url, target, |_, _| MASK.to_owned())
+}
+
+/// Whether `masked` is `url` with [`MASK`] for any of its password, path segments and query values.
+pub fn is_masked_form(masked: &str, url: &str) -> bool {
+    let places = passwords(masked, Target::Webhook);
+    let is_masked =
+        |place: &str| places.iter().any(|(it, at)| it == place && &masked[at.clone()] == MASK);
+    let replace = |place: &str, text: &str| if is_masked(place) { MASK } else { text }.to_owned();
+    with_passwords(url, Target::Webhook, replace) == masked
 }
 
 /// A URI without its passwords and its path. A broker's query stays, because it has the TLS options.
@@ -367,6 +377,22 @@ mod tests {
         assert_eq!(masked(&plain), hidden);
         assert!(completed(&api_at("/********/********/${header.a}/"), Some(&plain)).is_err());
         assert_eq!(completed(&hidden, Some(&plain)), Ok(plain));
+    }
+
+    #[test]
+    fn a_masked_url_stands_only_for_urls_with_its_other_parts() {
+        let url = "https://host/in/word?v=1";
+        assert_eq!(masked_api_url(url), "https://host/********/********?v=********");
+        assert!(is_masked_form(&masked_api_url(url), url));
+        assert!(is_masked_form("https://host/in/********?v=1", url));
+        for other in [
+            "host/out/********?v=1",
+            "host/in/w********?v=1",
+            "host/********?v=1",
+            "other/in/********?v=1",
+        ] {
+            assert!(!is_masked_form(&format!("https://{other}"), url), "{other}");
+        }
     }
 
     #[test]
