@@ -74,7 +74,7 @@ test-quick: tools ; $(QUICK)
 test-production: build tools ; export ISTHMUS_TOPOLOGY=production; $(QUICK)
 test-clients: test-light test-heavy test-serial
 test-light: build sql tools ; $(PYTEST_ON_HOST) $(call WORKERS,6,2) -m 'clients and not (quick or heavy or serial or $(PEER_MARKERS))'
-test-heavy: build sql tools ; $(PYTEST_ON_HOST) $(call WORKERS,3,1) -m 'clients and heavy and not (quick or serial or browser)'
+test-heavy: build sql tools ; $(PYTEST_ON_HOST) $(call WORKERS,3,1) -m 'clients and heavy and not (quick or serial or browser or jms)'
 test-serial: build sql tools ; $(PYTEST_ON_HOST) -m 'clients and serial and not quick'
 test-aws: test-aws-sdks test-sqs-query
 test-aws-sdks: build tools
